@@ -77,79 +77,79 @@ const secureRandom = (): (() => number) => {
 
 /** An instance with the marshaling and error helpers that the calls below share. */
 type Binding = Instance & {
-  readonly alive: Set<number>
+  readonly liveHandles: Set<number>
   /** Returns `handle`, or throws if no group has it. The Go code would panic on an unknown handle. */
-  readonly known: (handle: number) => number
+  readonly checkHandle: (handle: number) => number
   readonly result: (code: number) => Result
-  readonly failure: () => string
-  readonly give: (area: 'input' | 'fresh', data: Uint8Array) => void
-  readonly giveWritten: (write: (w: Writer) => void) => void
+  readonly lastError: () => string
+  readonly writeInput: (area: 'input' | 'fresh', data: Uint8Array) => void
+  readonly encodeInput: (write: (w: Writer) => void) => void
   /**
    * Returns the address of the last call's output. Call it before `linear()`, because any call may grow the
    * memory.
    */
   readonly output: () => number
-  readonly fixed: (k: number) => number
+  readonly outputNumber: (k: number) => number
 }
 
 const connect = (instance: Instance): Binding => {
   const { call, linear } = instance
-  const alive = new Set<number>()
+  const liveHandles = new Set<number>()
   const numbersAt = call('output_numbers') >>> 0
   const output = (): number => call('output') >>> 0
-  const failure = (): string => {
+  const lastError = (): string => {
     const n = call('failure')
     const at = output()
     return new TextDecoder().decode(linear().bytes.subarray(at, at + n))
   }
-  const give = (area: 'input' | 'fresh', data: Uint8Array): void => {
+  const writeInput = (area: 'input' | 'fresh', data: Uint8Array): void => {
     const at = call(area, data.length) >>> 0
     linear().bytes.set(data, at)
   }
   return {
     ...instance,
-    alive,
+    liveHandles,
     output,
-    failure,
-    give,
-    known: (handle) => {
-      if (!alive.has(handle)) throw new RaftError('bad-config', `no Raft group has the handle ${handle}`)
+    lastError,
+    writeInput,
+    checkHandle: (handle) => {
+      if (!liveHandles.has(handle)) throw new RaftError('bad-config', `no Raft group has the handle ${handle}`)
       return handle
     },
-    result: (code) => (code === 0 ? OK : { ok: false, code: ERROR_CODES[code]!, message: failure() }),
-    giveWritten: (write) => {
+    result: (code) => (code === 0 ? OK : { ok: false, code: ERROR_CODES[code]!, message: lastError() }),
+    encodeInput: (write) => {
       const w = makeWriter()
       write(w)
-      give('input', w.bytes.subarray(0, w.length))
+      writeInput('input', w.bytes.subarray(0, w.length))
     },
-    fixed: (k) => linear().view.getFloat64(numbersAt + 8 * k, true),
+    outputNumber: (k) => linear().view.getFloat64(numbersAt + 8 * k, true),
   }
 }
 
-const groupCalls = ({ call, known, result, giveWritten, alive, readers, failure }: Binding) => {
+const groupCalls = ({ call, checkHandle, result, encodeInput, liveHandles, readers, lastError }: Binding) => {
   let last = 0
   return {
     create: (options) => {
-      giveWritten((w) => putOptions(w, options))
+      encodeInput((w) => putOptions(w, options))
       // The core may read old entries before it returns the handle. Handles count up from 1, so the next one
       // is known.
       if (options.readEntries !== undefined) readers.set(last + 1, options.readEntries)
       const handle = call('create')
       if (handle === 0) {
         readers.delete(last + 1)
-        throw new RaftError('bad-config', failure())
+        throw new RaftError('bad-config', lastError())
       }
       last = handle
-      alive.add(handle)
+      liveHandles.add(handle)
       return handle
     },
     destroy: (handle) => {
-      call('destroy', known(handle))
-      alive.delete(handle)
+      call('destroy', checkHandle(handle))
+      liveHandles.delete(handle)
       readers.delete(handle)
     },
-    tick: (handle) => void call('tick', known(handle)),
-    campaign: (handle) => result(call('campaign', known(handle))),
+    tick: (handle) => void call('tick', checkHandle(handle)),
+    campaign: (handle) => result(call('campaign', checkHandle(handle))),
   } satisfies Partial<Core>
 }
 
@@ -157,25 +157,25 @@ const tooLarge = (code: RaftErrorCode, data: Uint8Array): Result => {
   return { ok: false, code, message: `the input of ${data.length} bytes exceeds the maximum of ${MAX_INPUT_BYTES} bytes` }
 }
 
-const logCalls = ({ call, known, result, give, giveWritten, output, linear }: Binding) =>
+const logCalls = ({ call, checkHandle, result, writeInput, encodeInput, output, linear }: Binding) =>
   ({
     propose: (handle, data) => {
       if (data.length > MAX_INPUT_BYTES) return tooLarge('proposal-dropped', data)
-      known(handle)
-      give('fresh', data)
+      checkHandle(handle)
+      writeInput('fresh', data)
       return result(call('propose', handle))
     },
     proposeConfChange: (handle, change) => {
-      known(handle)
-      giveWritten((w) => putConfChange(w, change))
+      checkHandle(handle)
+      encodeInput((w) => putConfChange(w, change))
       return result(call('propose_conf_change', handle))
     },
     applyConfChange: (handle, entry) => {
       if (entry.type === 0)
         throw new RaftError('bad-message', `entry ${entry.index} is not a configuration change`)
-      known(handle)
+      checkHandle(handle)
       // Copy first: the data may be a view of the memory that it is written to.
-      give('input', entry.data.slice())
+      writeInput('input', entry.data.slice())
       const outcome = result(call('apply_conf_change', handle, entry.type, entry.index))
       if (!outcome.ok) throw new RaftError(outcome.code, outcome.message)
       const at = output()
@@ -183,28 +183,28 @@ const logCalls = ({ call, known, result, give, giveWritten, output, linear }: Bi
     },
     step: (handle, message) => {
       if (message.length > MAX_INPUT_BYTES) return tooLarge('bad-message', message)
-      known(handle)
-      give('input', message)
+      checkHandle(handle)
+      writeInput('input', message)
       return result(call('step', handle))
     },
-    compact: (handle, index) => result(call('compact', known(handle), index)),
+    compact: (handle, index) => result(call('compact', checkHandle(handle), index)),
     createSnapshot: (handle, index, confState, descriptor) => {
-      known(handle)
-      giveWritten((w) => putDescriptor(w, confState, descriptor))
+      checkHandle(handle)
+      encodeInput((w) => putDescriptor(w, confState, descriptor))
       return result(call('create_snapshot', handle, index))
     },
   }) satisfies Partial<Core>
 
-const readyCalls = ({ call, known, result, output, linear }: Binding) =>
+const readyCalls = ({ call, checkHandle, result, output, linear }: Binding) =>
   ({
     ready: (handle, keepMessages = false) => {
-      if (call('ready', known(handle), keepMessages ? 1 : 0) === 0) return null
+      if (call('ready', checkHandle(handle), keepMessages ? 1 : 0) === 0) return null
       const at = output()
       return readReady(linear(), at)
     },
-    hasReady: (handle) => call('has_ready', known(handle)) === 1,
-    advance: (handle) => void call('advance', known(handle)),
-    stepSlot: (handle, slot) => result(call('step_slot', known(handle), slot)),
+    hasReady: (handle) => call('has_ready', checkHandle(handle)) === 1,
+    advance: (handle) => void call('advance', checkHandle(handle)),
+    stepSlot: (handle, slot) => result(call('step_slot', checkHandle(handle), slot)),
     releaseSlot: (slot) => void call('release_slot', slot),
     slotBytes: (slot) => {
       const n = call('slot_bytes', slot)
@@ -213,46 +213,46 @@ const readyCalls = ({ call, known, result, output, linear }: Binding) =>
     },
   }) satisfies Partial<Core>
 
-const leaderCalls = ({ call, known, give }: Binding) =>
+const leaderCalls = ({ call, checkHandle, writeInput }: Binding) =>
   ({
-    transferLeadership: (handle, to) => void call('transfer_leadership', known(handle), to),
-    forgetLeader: (handle) => void call('forget_leader', known(handle)),
+    transferLeadership: (handle, to) => void call('transfer_leadership', checkHandle(handle), to),
+    forgetLeader: (handle) => void call('forget_leader', checkHandle(handle)),
     readIndex: (handle, context) => {
-      known(handle)
-      give('fresh', context)
+      checkHandle(handle)
+      writeInput('fresh', context)
       call('read_index', handle)
     },
-    reportUnreachable: (handle, id) => void call('report_unreachable', known(handle), id),
-    reportSnapshot: (handle, id, ok) => void call('report_snapshot', known(handle), id, ok ? 1 : 0),
+    reportUnreachable: (handle, id) => void call('report_unreachable', checkHandle(handle), id),
+    reportSnapshot: (handle, id, ok) => void call('report_snapshot', checkHandle(handle), id, ok ? 1 : 0),
   }) satisfies Partial<Core>
 
-const statusCalls = ({ call, known, output, linear, fixed }: Binding) => {
+const statusCalls = ({ call, checkHandle, output, linear, outputNumber }: Binding) => {
   const size = (): number => linear().buffer.byteLength
   return {
     status: (handle) => {
-      call('status', known(handle))
+      call('status', checkHandle(handle))
       return {
-        id: fixed(0),
-        role: ROLES[fixed(1)]!,
-        term: fixed(2),
-        vote: fixed(3),
-        leader: fixed(4),
-        commit: fixed(5),
-        applied: fixed(6),
-        transferee: fixed(7),
-        firstIndex: fixed(8),
-        lastIndex: fixed(9),
-        snapshotIndex: fixed(10),
-        snapshotWanted: fixed(11) !== 0,
+        id: outputNumber(0),
+        role: ROLES[outputNumber(1)]!,
+        term: outputNumber(2),
+        vote: outputNumber(3),
+        leader: outputNumber(4),
+        commit: outputNumber(5),
+        applied: outputNumber(6),
+        transferee: outputNumber(7),
+        firstIndex: outputNumber(8),
+        lastIndex: outputNumber(9),
+        snapshotIndex: outputNumber(10),
+        snapshotWanted: outputNumber(11) !== 0,
       }
     },
     progress: (handle) => {
-      call('progress', known(handle))
+      call('progress', checkHandle(handle))
       const at = output()
       return readProgress(linear(), at)
     },
     confState: (handle) => {
-      call('conf_state', known(handle))
+      call('conf_state', checkHandle(handle))
       const at = output()
       return readConfState(linear(), at)
     },
@@ -261,11 +261,11 @@ const statusCalls = ({ call, known, output, linear, fixed }: Binding) => {
       call('memory_stats')
       return {
         linear: size(),
-        heap: fixed(0),
-        heapInUse: fixed(2),
-        allocatedInTotal: fixed(5),
-        collections: fixed(3),
-        pausedMilliseconds: fixed(4) / 1e6,
+        heap: outputNumber(0),
+        heapInUse: outputNumber(2),
+        allocatedInTotal: outputNumber(5),
+        collections: outputNumber(3),
+        pausedMilliseconds: outputNumber(4) / 1e6,
       }
     },
   } satisfies Partial<Core>

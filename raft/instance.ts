@@ -47,7 +47,7 @@ export const startInstance = (module: WasmModule, world: WasiEnvironment): Insta
     try {
       return exports[name]!(a, b, c)
     } catch (thrown) {
-      panic = describePanic(thrown, wasi.printed())
+      panic = describePanic(thrown, wasi.output())
       throw panic
     } finally {
       inside = false

@@ -19,12 +19,12 @@ export type Wasi = {
   /** Sets the instance's memory. Call it after instantiation. */
   readonly attach: (memory: WasmMemory) => void
   /** Returns the most recent output of the Go runtime. */
-  readonly printed: () => string
+  readonly output: () => string
 }
 
 const ENOSYS = 52
 const EBADF = 8
-const PRINTED_LIMIT_CHARACTERS = 64 * 1024
+const MAX_OUTPUT_CHARACTERS = 64 * 1024
 
 export const makeWasi = (environment: WasiEnvironment, names: readonly string[]): Wasi => {
   let memory: WasmMemory
@@ -58,7 +58,7 @@ export const makeWasi = (environment: WasiEnvironment, names: readonly string[])
         text += new TextDecoder().decode(new Uint8Array(memory.buffer, v.getUint32(o, true), length))
         total += length
       }
-      if (text.length > PRINTED_LIMIT_CHARACTERS) text = text.slice(-PRINTED_LIMIT_CHARACTERS)
+      if (text.length > MAX_OUTPUT_CHARACTERS) text = text.slice(-MAX_OUTPUT_CHARACTERS)
       v.setUint32(written! >>> 0, total, true)
       return 0
     },
@@ -92,6 +92,6 @@ export const makeWasi = (environment: WasiEnvironment, names: readonly string[])
     attach: (m) => {
       memory = m
     },
-    printed: () => text,
+    output: () => text,
   }
 }

@@ -16,7 +16,7 @@ const ROUND_MS = 400
 type Contender = { readonly name: string; append(data: Uint8Array): Promise<void>; close(): Promise<void> }
 
 const logOf = async (name: string, disk: ReturnType<typeof levelDisk>): Promise<Contender> => {
-  const log = await openLog(disk, { group: 0, loose: false })
+  const log = await openLog(disk, { group: 0, allowUnsyncedWrites: false })
   let index = 0
   return {
     name,

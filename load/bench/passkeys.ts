@@ -50,7 +50,7 @@ replica.propose(settingsEntry({ passkeys: 'required' }))
 
 const bench = packetBench(replica.buffers, { producer: replica.producer })
 const ADDRESS = Uint8Array.of(8, 8, 8, 8)
-bench.ids.make(new Int32Array(ADDRESS.buffer)[0]!, 0, 0, 0)
+bench.ids.generate(new Int32Array(ADDRESS.buffer)[0]!, 0, 0, 0)
 const connectionId = new DataView(Int32Array.of(bench.ids.lo, bench.ids.hi).buffer).getBigUint64(0)
 
 const datagram = (passkey: string): Uint8Array =>

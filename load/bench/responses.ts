@@ -43,7 +43,7 @@ function writeRequest(i: number, peer: number, event: number): void {
   const unit = (mixInto(1, peer) >>> 0) / 2 ** 32
   const torrent = ((peers / 10) * unit * unit * unit) | 0
   const address = (peer << 8) | 11
-  ids.make(address, 0, 0, 0)
+  ids.generate(address, 0, 0, 0)
   words[w] = ids.lo
   words[w + 1] = ids.hi
   words[w + 2] = ANNOUNCE

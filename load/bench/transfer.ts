@@ -18,7 +18,7 @@ import { openLog } from '@skep/tracker/replica/log/store.ts'
 import { restoreSnapshot } from '@skep/tracker/replica/ready-loop/snapshots.ts'
 import { TransferReceiver } from '@skep/tracker/replica/snapshot/receive.ts'
 import { encodeHead, partsOf } from '@skep/tracker/replica/snapshot/transfer.ts'
-import { pskRing } from '@skep/tracker/replica/transport/auth/psk.ts'
+import { parseKeyFile } from '@skep/tracker/replica/transport/auth/psk.ts'
 import { BULK, type Receiver } from '@skep/tracker/replica/transport/frames/types.ts'
 import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '@skep/tracker/swarm/entries/entry.ts'
@@ -28,7 +28,7 @@ import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/table/settings.ts'
 import { Store } from '@skep/tracker/swarm/table/store.ts'
 
 const CLUSTER = '00112233445566778899aabbccddeeff'
-const KEYS = pskRing('a key for measuring only')
+const KEYS = parseKeyFile('a key for measuring only')
 const SENDER = 1
 const RECEIVER = 2
 const CONF = {
@@ -48,7 +48,7 @@ const now = (): number => performance.now()
 const machineOf = (limits: Limits): SwarmMachine =>
   new SwarmMachine(
     new Store(allocate(limits, true)),
-    { part: () => {}, batch: () => {} },
+    { onPart: () => {}, onBatch: () => {} },
     () => {},
     () => null,
   )
@@ -61,16 +61,16 @@ const receiverOf = (more: Partial<Receiver>): Receiver => ({
   up: () => {},
   down: () => {},
   started: () => {},
-  refused: () => {},
+  rejected: () => {},
   changed: () => {},
-  turnedAway: () => {},
-  stream: () => ({ code: 'malformed', sentence: 'not here' }),
-  question: async () => new Uint8Array(),
+  onIncomingRejected: () => {},
+  stream: () => ({ code: 'malformed', message: 'not here' }),
+  onQuery: async () => new Uint8Array(),
   ...more,
 })
 
 const transportOf = async (id: number, receiver: Receiver): Promise<{ t: TcpTransport; port: number }> => {
-  const self = { clusterId: CLUSTER, id, name: `r${id}`, level: 1, incarnation: 1 }
+  const self = { clusterId: CLUSTER, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 }
   const listen = { host: '127.0.0.1', port: 0 }
   const t = new TcpTransport({
     ...{
@@ -81,7 +81,7 @@ const transportOf = async (id: number, receiver: Receiver): Promise<{ t: TcpTran
       security: { keys: () => KEYS },
       random: Math.random,
       keepaliveMs: 1000,
-      missed: 5,
+      maxMissedKeepalives: 5,
     },
   })
   return { t, port: (await t.listen()).port }
@@ -90,7 +90,7 @@ const transportOf = async (id: number, receiver: Receiver): Promise<{ t: TcpTran
 /** Runs the new member, which writes the stream to disk and then restores it into a table. */
 const receiving = async (): Promise<void> => {
   const { dir, limits, senderPort } = workerData as { dir: string; limits: Limits; senderPort: number }
-  const log = await openLog(levelDisk(dir), { group: 0, loose: false })
+  const log = await openLog(levelDisk(dir), { group: 0, allowUnsyncedWrites: false })
   const machine = machineOf(limits)
   const receiver = new TransferReceiver({
     ...{ log, now, term: () => 1, commit: () => 0 },
@@ -228,7 +228,7 @@ const sending = async (millions: number): Promise<void> => {
   machine.apply(2, 1, bootstrapEntry({ ...bootstrap, settings: DEFAULT_SETTINGS, level: 1 }))
   const work = new JoinLoad(machine)
   for (let i = 0; i < millions * 1e6; i += 4000) work.joins(4000)
-  const log = await openLog(levelDisk(join(dir, 'a')), { group: 0, loose: false })
+  const log = await openLog(levelDisk(join(dir, 'a')), { group: 0, allowUnsyncedWrites: false })
 
   work.start()
   await new Promise((resolve) => setTimeout(resolve, 1000))

@@ -6,7 +6,7 @@
 import { connect, createServer, type Socket } from 'node:net'
 import { loadCore } from '@skep/raft'
 import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
-import { pskRing } from '@skep/tracker/replica/transport/auth/psk.ts'
+import { parseKeyFile } from '@skep/tracker/replica/transport/auth/psk.ts'
 import type { Security } from '@skep/tracker/replica/transport/auth/security.ts'
 import type { Address, Receiver } from '@skep/tracker/replica/transport/frames/types.ts'
 import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
@@ -37,14 +37,14 @@ const open = async (id: number, security: Security): Promise<End & { address: Ad
     },
     down: () => {},
     started: () => {},
-    refused: (member, refusal) => console.error(`refused by ${member}: ${refusal.sentence}`),
+    rejected: (member, refusal) => console.error(`refused by ${member}: ${refusal.message}`),
     changed: () => {},
-    turnedAway: (from, reason) => console.error(`turned away ${from}: ${reason}`),
-    stream: () => ({ code: 'malformed', sentence: 'none here' }),
-    question: async (q) => q,
+    onIncomingRejected: (from, reason) => console.error(`turned away ${from}: ${reason}`),
+    stream: () => ({ code: 'malformed', message: 'none here' }),
+    onQuery: async (q) => q,
   }
   end.transport = new TcpTransport({
-    self: { clusterId: '0'.repeat(31).concat('1'), id, name: `r${id}`, level: 1, incarnation: 1 },
+    self: { clusterId: '0'.repeat(31).concat('1'), id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 },
     listen: { host: '127.0.0.1', port: 0 },
     security,
     receiver,
@@ -52,7 +52,7 @@ const open = async (id: number, security: Security): Promise<End & { address: Ad
     random: Math.random,
     // Effectively disables pings, which would distort the byte counts.
     keepaliveMs: 600_000,
-    missed: 2,
+    maxMissedKeepalives: 2,
   })
   return Object.assign(end, { address: await end.transport.listen() })
 }
@@ -219,7 +219,7 @@ const bytesEach = async (
 }
 
 const main = async (): Promise<void> => {
-  const keys = pskRing('only for measuring, thirty-two characters')
+  const keys = parseKeyFile('only for measuring, thirty-two characters')
   const secured: Security = { keys: () => keys }
   console.log(`CPU of a frame there and one back, both ends, median of ${ROUNDS} x ${PAIRS}`)
   console.log('bytes there / back      plain us   with key us   ratio')

@@ -40,13 +40,13 @@ type Node = {
   applied: number
   confState: ConfState
   /** The state machine: the first 8 characters of each applied entry, concatenated. */
-  seen: string
+  appliedText: string
   /** True if the node provides `readEntries`. `reads` counts the calls to it. */
   readBack: boolean
   reads: number
 }
 
-type Sent = { readonly from: number; readonly to: number; readonly type: number; readonly data: Uint8Array }
+type SentMessage = { readonly from: number; readonly to: number; readonly type: number; readonly data: Uint8Array }
 
 export type Cluster = { readonly core: Core; readonly run: (c: Case) => string }
 
@@ -59,15 +59,15 @@ export const makeCluster = async (seed: number, options: CoreOptions = {}): Prom
     reserveBytes: 0,
     ...options,
   })
-  const cluster: World = { core, nodes: new Map(), network: [], cut: new Set(), limits: {} }
+  const cluster: World = { core, nodes: new Map(), network: [], isolated: new Set(), limits: {} }
   return { core, run: (c) => runCommand(cluster, c) }
 }
 
 type World = {
   readonly core: Core
   readonly nodes: Map<number, Node>
-  network: Sent[]
-  readonly cut: Set<number>
+  network: SentMessage[]
+  readonly isolated: Set<number>
   limits: Partial<GroupOptions>
 }
 
@@ -85,7 +85,7 @@ const boot = (w: World, n: Node, kept = Number.POSITIVE_INFINITY): void => {
   const { disk } = n
   n.applied = disk.snapshot?.index ?? 0
   n.confState = disk.snapshot?.confState ?? EMPTY_CONF_STATE
-  n.seen = new TextDecoder().decode(disk.snapshot?.data)
+  n.appliedText = new TextDecoder().decode(disk.snapshot?.data)
   const readEntries = (from: number, to: number): Entry[] => {
     n.reads++
     return disk.entries.filter((e) => e.index >= from && e.index < to)
@@ -114,7 +114,7 @@ const emptyNode = (id: number, snapshot: Snapshot | null, readBack: boolean): No
   disk: { hardState: null, snapshot, entries: [], compacted: null },
   applied: 0,
   confState: EMPTY_CONF_STATE,
-  seen: '',
+  appliedText: '',
   readBack,
   reads: 0,
 })
@@ -170,7 +170,7 @@ const persist = (n: Node, r: Ready): void => {
     disk.compacted = null
     n.applied = r.snapshot.index
     n.confState = r.snapshot.confState
-    n.seen = new TextDecoder().decode(r.snapshot.data)
+    n.appliedText = new TextDecoder().decode(r.snapshot.data)
   }
   const first = r.entries[0]
   if (first !== undefined) disk.entries = disk.entries.filter((e) => e.index < first.index)
@@ -190,18 +190,18 @@ const processReady = (w: World, n: Node, lines: string[]): boolean => {
     if (e.type !== 0) {
       n.confState = w.core.applyConfChange(n.handle, e)
       lines.push(`  now ${describeConf(n.confState)}`)
-    } else n.seen += new TextDecoder().decode(e.data).slice(0, 8)
+    } else n.appliedText += new TextDecoder().decode(e.data).slice(0, 8)
   }
   w.core.advance(n.handle)
   return true
 }
 
 /** Delivers the queued messages. Drops those from or to partitioned nodes, and those to unknown nodes. */
-const deliver = (w: World, lines: string[], only: (m: Sent) => boolean = () => true): void => {
+const deliver = (w: World, lines: string[], only: (m: SentMessage) => boolean = () => true): void => {
   const waiting = w.network
   w.network = waiting.filter((m) => !only(m))
   for (const m of waiting.filter(only)) {
-    const lost = w.cut.has(m.from) || w.cut.has(m.to) || !w.nodes.has(m.to)
+    const lost = w.isolated.has(m.from) || w.isolated.has(m.to) || !w.nodes.has(m.to)
     if (!lost) {
       const r = w.core.step(node(w, m.to).handle, m.data)
       if (!r.ok) lines.push(`${m.from}->${m.to} ${MESSAGE_TYPES[m.type]} refused: ${outcome(r)}`)
@@ -233,7 +233,7 @@ const statusLine = (w: World, n: Node): string => {
   if (s.snapshotIndex > 0) parts.push(`snapshot=${s.snapshotIndex}`)
   if (s.snapshotWanted) parts.push('wants a newer snapshot')
   if (s.transferee > 0) parts.push(`transferee=${s.transferee}`)
-  return `${parts.join(' ')} ${JSON.stringify(n.seen)}`
+  return `${parts.join(' ')} ${JSON.stringify(n.appliedText)}`
 }
 
 const parseSteps = (words: readonly string[]): ConfChangeStep[] => {
@@ -279,7 +279,7 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
       .join('\n'),
   conf_state: (w, n) => describeConf(w.core.confState(n.handle)),
   snapshot: (w, n) => {
-    const data = new TextEncoder().encode(n.seen)
+    const data = new TextEncoder().encode(n.appliedText)
     const r = w.core.createSnapshot(n.handle, n.applied, n.confState, data)
     const term = n.disk.entries.find((e) => e.index === n.applied)?.term ?? 0
     const first = n.disk.snapshot
@@ -363,12 +363,12 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
     }
     return 'ok'
   },
-  cut: (w, c) => {
-    for (const word of c.words) w.cut.add(Number(word))
+  isolated: (w, c) => {
+    for (const word of c.words) w.isolated.add(Number(word))
     return ''
   },
   heal: (w) => {
-    w.cut.clear()
+    w.isolated.clear()
     return ''
   },
   settle: (w, c) => {

@@ -44,8 +44,8 @@ export const TABLE: OptionTable<TrackerConfig> = {
   fault: configError,
 }
 
-const defaultRequestTimeoutMs = ({ keepaliveMs, missed }: TrackerConfig): number =>
-  Math.min(60_000, keepaliveMs * missed + ELECTION_MS)
+const defaultRequestTimeoutMs = ({ keepaliveMs, maxMissedKeepalives }: TrackerConfig): number =>
+  Math.min(60_000, keepaliveMs * maxMissedKeepalives + ELECTION_MS)
 
 export const CONFIG_KEYS: readonly ConfigKey[] = keysOf(TABLE)
 

@@ -30,7 +30,7 @@ export type TrackerConfig = {
   readonly maxVoters: number
   readonly preferHighest: boolean
   readonly keepaliveMs: number
-  readonly missed: number
+  readonly maxMissedKeepalives: number
   readonly consistency: 'committed' | 'relaxed'
   readonly allowFaults: boolean
   readonly dataDir: string

@@ -16,7 +16,7 @@ export const EPOCH_MS = 4000
 /** Upper bound on a level, so that it decays within minutes even after hours of flooding. */
 const MAX_LEVEL = 1 << 24
 
-export class Levels {
+export class DecayingCounters {
   private readonly words: Int32Array
   private readonly shift: number
   private readonly seed: number
@@ -35,7 +35,7 @@ export class Levels {
   }
 
   /** Sets the current time. */
-  at(nowMs: number): void {
+  setTime(nowMs: number): void {
     this.epoch = Math.floor(nowMs / this.epochMs) | 0
   }
 

@@ -13,22 +13,22 @@ const WARNING_DURATION_MS = 60_000
  */
 const SAMPLE_GRACE_MS = 10_000
 
-export class Losses {
-  private lost = 0
-  private lostMs = Number.NEGATIVE_INFINITY
+export class PacketLossWarning {
+  private droppedDatagrams = 0
+  private lastDropMs = Number.NEGATIVE_INFINITY
   private reported: readonly Talker[] = []
 
   /**
    * Updates the warning. Call once per second. `lost` is the total of dropped datagrams since startup.
    * `networks` returns the current top senders, busiest first.
    */
-  look(lost: number, networks: () => readonly Talker[], nowMs: number): void {
-    if (lost > this.lost) this.lostMs = nowMs
-    const since = nowMs - this.lostMs
-    if (lost > this.lost || (this.reported.length === 0 && since < SAMPLE_GRACE_MS))
+  update(lost: number, networks: () => readonly Talker[], nowMs: number): void {
+    if (lost > this.droppedDatagrams) this.lastDropMs = nowMs
+    const since = nowMs - this.lastDropMs
+    if (lost > this.droppedDatagrams || (this.reported.length === 0 && since < SAMPLE_GRACE_MS))
       this.reported = networks().filter(({ share }) => share >= MIN_REPORTED_SHARE)
     else if (since >= WARNING_DURATION_MS) this.reported = []
-    this.lost = lost
+    this.droppedDatagrams = lost
   }
 
   /** Returns the warnings for `skep ctl status`. */

@@ -3,14 +3,14 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Budget, LIMIT_UPDATE_MS } from './rate-limiter.ts'
+import { RateLimiter, LIMIT_UPDATE_MS } from './rate-limiter.ts'
 
 const SEEDS = [1, 2, 3]
 const PER_SECOND = 10_000
 
 /** A simulated client. `rate` is in requests per second. */
 type Client = { readonly address: number; readonly rate: number; readonly torrent?: number }
-type Outcome = { asked: number; refused: number }
+type Outcome = { requests: number; rejectedCount: number }
 
 /** Returns an IPv4 address as a word in network order: the first octet is the low byte. */
 const address = (a: number, b: number, c: number, d: number): number => a | (b << 8) | (c << 16) | (d << 24)
@@ -21,7 +21,7 @@ function createSimulation(seed: number) {
     state = (Math.imul(state, 1664525) + 1013904223) | 0
     return (state >>> 0) / 2 ** 32
   }
-  const budget = new Budget(PER_SECOND, seed)
+  const limiter = new RateLimiter(PER_SECOND, seed)
   let nowMs = 1e6
   /**
    * Simulates `seconds` of traffic in which each group sends at its total rate from randomly chosen members.
@@ -31,27 +31,27 @@ function createSimulation(seed: number) {
     const outcomes: Record<string, Outcome> = {}
     const due: Record<string, number> = {}
     for (const name in groups) {
-      outcomes[name] = { asked: 0, refused: 0 }
+      outcomes[name] = { requests: 0, rejectedCount: 0 }
       due[name] = groups[name]!.reduce((sum, { rate }) => sum + rate, 0) * (LIMIT_UPDATE_MS / 4000)
     }
     for (const end = nowMs + seconds * 1000; nowMs < end; nowMs += LIMIT_UPDATE_MS / 4) {
-      budget.look(nowMs, 0)
+      limiter.update(nowMs, 0)
       for (const name in groups) {
         const group = groups[name]!
         for (let n = Math.floor(due[name]! + random()); n > 0; n--) {
           const { address: from, torrent = 0 } = group[Math.floor(random() * group.length)]!
-          outcomes[name]!.asked++
-          if (!budget.grants(from, 0, false, torrent, 1)) outcomes[name]!.refused++
+          outcomes[name]!.requests++
+          if (!limiter.admit(from, 0, false, torrent, 1)) outcomes[name]!.rejectedCount++
         }
       }
     }
     return outcomes
   }
-  return { budget, play }
+  return { budget: limiter, play }
 }
 
-const many = (count: number, asker: (i: number) => Client): Client[] =>
-  Array.from({ length: count }, (_, i) => asker(i))
+const many = (count: number, client: (i: number) => Client): Client[] =>
+  Array.from({ length: count }, (_, i) => client(i))
 const honest = many(20_000, (i) => ({
   address: address(10, i >> 8, i & 255, 7),
   rate: 0.1,
@@ -70,17 +70,17 @@ for (const seed of SEEDS) {
     const { play } = createSimulation(seed)
     play(60, { honest, nat })
     const { flood: flooded, ...others } = play(30, { honest, nat, flood })
-    for (const name in others) assert.equal(others[name]!.refused, 0, name)
-    const through = (flooded!.asked - flooded!.refused) / 30
-    assert.ok(through < PER_SECOND / 2, `${through} requests per second were admitted`)
+    for (const name in others) assert.equal(others[name]!.rejectedCount, 0, name)
+    const admitted = (flooded!.requests - flooded!.rejectedCount) / 30
+    assert.ok(admitted < PER_SECOND / 2, `${admitted} requests per second were admitted`)
   })
 
   test(`rate-limits a /24 in which every address sends a moderate excess (seed ${seed})`, () => {
     const near = many(250, (i) => ({ address: address(40, 1, 1, i), rate: 80 }))
     const { play } = createSimulation(seed)
     const outcomes = play(20, { honest, near })
-    assert.equal(outcomes.honest!.refused, 0)
-    assert.ok(outcomes.near!.refused / outcomes.near!.asked > 0.7)
+    assert.equal(outcomes.honest!.rejectedCount, 0)
+    assert.ok(outcomes.near!.rejectedCount / outcomes.near!.requests > 0.7)
   })
 
   test(`rate-limits a flash crowd on one torrent and serves other torrents (seed ${seed})`, () => {
@@ -91,41 +91,41 @@ for (const seed of SEEDS) {
     }))
     const { play } = createSimulation(seed)
     const outcomes = play(20, { honest, swarm })
-    assert.equal(outcomes.honest!.refused, 0)
-    assert.ok(outcomes.swarm!.refused / outcomes.swarm!.asked > 0.5)
+    assert.equal(outcomes.honest!.rejectedCount, 0)
+    assert.ok(outcomes.swarm!.rejectedCount / outcomes.swarm!.requests > 0.5)
   })
 }
 
 test('keeps admitting some retries from an address that stays over the per-swarm limit', () => {
-  const budget = new Budget(Number.POSITIVE_INFINITY, 1)
+  const limiter = new RateLimiter(Number.POSITIVE_INFINITY, 1)
   let granted = 0
   for (let second = 0; second < 12 * 3600; second++) {
-    budget.look(second * 1000, 0)
+    limiter.update(second * 1000, 0)
     for (let i = 0; i < 2; i++)
-      if (budget.grants(0x05060708, 0, false, 77, 1) && second > 11 * 3600) granted++
+      if (limiter.admit(0x05060708, 0, false, 77, 1) && second > 11 * 3600) granted++
   }
   assert.ok(granted > 2000, `${granted} of 7,200 in the last hour`)
 })
 
 test('enforces the per-address peer limit when the table is nearly full', () => {
-  const { play, budget } = createSimulation(1)
+  const { play, budget: limiter } = createSimulation(1)
   const one = many(10, (torrent) => ({ address: address(60, 0, 0, 1), rate: 20, torrent: 1 + torrent }))
-  assert.equal(play(20, { one, honest }).one!.refused, 0)
-  budget.ownedMost = 5000
+  assert.equal(play(20, { one, honest }).one!.rejectedCount, 0)
+  limiter.maxChangesPerAddress = 5000
   const outcomes = play(20, { one, honest })
-  assert.equal(outcomes.honest!.refused, 0)
-  assert.ok(Math.abs(outcomes.one!.asked - outcomes.one!.refused - 1000) < 100)
+  assert.equal(outcomes.honest!.rejectedCount, 0)
+  assert.ok(Math.abs(outcomes.one!.requests - outcomes.one!.rejectedCount - 1000) < 100)
 })
 
 test('lets one address use all spare capacity, and lifts limits after a flood ends', () => {
-  const { play, budget } = createSimulation(1)
+  const { play, budget: limiter } = createSimulation(1)
   const one = [{ address: address(60, 0, 0, 1), rate: PER_SECOND * 0.9 }]
-  assert.equal(play(10, { one }).one!.refused, 0)
+  assert.equal(play(10, { one }).one!.rejectedCount, 0)
   play(5, { one, flood })
-  assert.ok(budget.scarce)
+  assert.ok(limiter.isLimiting)
   play(30, { honest })
-  assert.ok(!budget.scarce)
-  assert.equal(play(1, { one }).one!.refused, 0)
+  assert.ok(!limiter.isLimiting)
+  assert.equal(play(1, { one }).one!.rejectedCount, 0)
 })
 
 test("caps one public address's share of a swarm without limiting a NAT with 500 users", () => {
@@ -135,34 +135,34 @@ test("caps one public address's share of a swarm without limiting a NAT with 500
   const nat = [{ address: address(60, 0, 0, 2), rate: 20, torrent: 5 }]
   const lab = [{ address: address(192, 168, 0, 2), rate: 100, torrent: 5 }]
   const outcomes = play(100, { thief, nat, lab, honest })
-  assert.ok(Math.abs(outcomes.thief!.asked - outcomes.thief!.refused - 4096) < 50)
-  assert.deepEqual([outcomes.nat!.refused, outcomes.lab!.refused, outcomes.honest!.refused], [0, 0, 0])
+  assert.ok(Math.abs(outcomes.thief!.requests - outcomes.thief!.rejectedCount - 4096) < 50)
+  assert.deepEqual([outcomes.nat!.rejectedCount, outcomes.lab!.rejectedCount, outcomes.honest!.rejectedCount], [0, 0, 0])
 })
 
 test('limits a flood from its onset, before its addresses have high counts', () => {
   const { play } = createSimulation(1)
   play(10, { honest })
   const outcomes = play(1, { honest, flood })
-  const each = (outcomes.flood!.asked - outcomes.flood!.refused) / flood.length
+  const each = (outcomes.flood!.requests - outcomes.flood!.rejectedCount) / flood.length
   assert.ok(each < 6, `${each} requests per address were admitted`)
-  assert.equal(outcomes.honest!.refused, 0)
+  assert.equal(outcomes.honest!.rejectedCount, 0)
 })
 
 test('rejects almost all of a flood that only slightly exceeds capacity', () => {
   const { play } = createSimulation(1)
-  const slight = flood.map((asker) => ({ ...asker, rate: 12 }))
+  const slight = flood.map((client) => ({ ...client, rate: 12 }))
   play(10, { honest, slight })
-  const { asked, refused } = play(10, { honest, slight }).slight!
-  assert.ok(refused / asked > 0.9, `${refused} of ${asked} requests were rate-limited`)
+  const { requests, rejectedCount } = play(10, { honest, slight }).slight!
+  assert.ok(rejectedCount / requests > 0.9, `${rejectedCount} of ${requests} requests were rate-limited`)
 })
 
 test('stops limiting a reconnect storm of clients with ten torrents each after 1.2 s', () => {
-  const budget = new Budget(PER_SECOND, 1)
+  const limiter = new RateLimiter(PER_SECOND, 1)
   for (let ms = 0, client = 0; ms < 5000; ms++) {
-    budget.look(ms, 0)
+    limiter.update(ms, 0)
     for (const end = client + 2; client < end; client++)
       for (let i = 0; i < 10; i++) {
-        const granted = budget.grants(address(70, client >> 8, client & 255, 1), 0, false, client * 10 + i, 1)
+        const granted = limiter.admit(address(70, client >> 8, client & 255, 1), 0, false, client * 10 + i, 1)
         assert.ok(granted || ms < 1200, `rate-limited after ${ms} ms`)
       }
   }

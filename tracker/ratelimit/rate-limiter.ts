@@ -8,8 +8,8 @@
 // seed.
 
 import { addressClass4, addressClass6, PUBLIC } from '../swarm/table/address.ts'
-import { EPOCH_MS, Levels } from './decaying-counters.ts'
-import { Senders } from './senders.ts'
+import { EPOCH_MS, DecayingCounters } from './decaying-counters.ts'
+import { SenderCounters } from './senders.ts'
 
 /** Maximum announce interval, in seconds, for a client whose announce was rate-limited and not stored. */
 export const RATE_LIMITED_INTERVAL_SECONDS = 300
@@ -26,7 +26,7 @@ const UNLIMITED = 2 ** 30
  * overload counts as new only after CALM_MS without one. Times are in milliseconds.
  */
 const ONSET_MS = 1000
-const CALM_MS = 2000
+const RECOVERY_MS = 2000
 const BURST = 3
 const BURST_MS = 200
 /** Growth of the capacity estimate per recalculation without a backlog. The estimate doubles in 1.4 s. */
@@ -60,94 +60,94 @@ const BURSTS = 1 << 12
 const TORRENTS = 1 << 12
 
 /** Creates a rate limiter. Returns null if `perSecond` is 0, which disables rate limiting. */
-export const budgetOf = (perSecond: number, seed: number): Budget | null =>
-  perSecond === 0 ? null : new Budget(perSecond, seed)
+export const createRateLimiter = (perSecond: number, seed: number): RateLimiter | null =>
+  perSecond === 0 ? null : new RateLimiter(perSecond, seed)
 
-export class Budget {
+export class RateLimiter {
   /** Highest sender level that is admitted, or UNLIMITED. */
-  private allowance = UNLIMITED
+  private maxAdmittedLevel = UNLIMITED
   /** True if the senders with levels up to about MIN_ALLOWANCE exceed the capacity by themselves. */
   private saturated = false
-  private readonly senders: Senders
+  private readonly senders: SenderCounters
   /** Very recent request counts per address, for burst detection. */
-  private readonly bursts: Levels
+  private readonly bursts: DecayingCounters
   /** Changes per address within a peer lifetime. This is an upper bound on the address's peers. */
-  private readonly owners: Levels
+  private readonly changesPerAddress: DecayingCounters
   /**
    * Maximum number of changes per address within a peer lifetime. Infinity while the peer table has enough
    * space.
    */
-  ownedMost = Number.POSITIVE_INFINITY
+  maxChangesPerAddress = Number.POSITIVE_INFINITY
   /** Changes per (address, torrent) pair within a peer lifetime. */
-  private readonly inSwarms: Levels
-  private readonly torrents: Levels
+  private readonly changesPerSwarm: DecayingCounters
+  private readonly torrents: DecayingCounters
   /** Time at which the current overload began, and time at which overload was last seen. */
-  private onsetMs = Number.NEGATIVE_INFINITY
+  private overloadStartMs = Number.NEGATIVE_INFINITY
   private overloadedMs = Number.NEGATIVE_INFINITY
   private updatedMs = -LIMIT_UPDATE_MS
   /** Estimated capacity, as cost per recalculation interval. `maxCapacity` is its configured upper bound. */
   private capacity: number
   private readonly maxCapacity: number
   /** Total cost admitted since the last recalculation. */
-  private granted = 0
+  private admittedCost = 0
   /**
    * Histogram of recently requested cost by sender level. `looks` is the decayed number of intervals that it
    * covers.
    */
   private readonly demand = new Float64Array(BUCKETS)
-  private looks = 0
+  private demandWeight = 0
   private epoch = 0
   /** Total number of rejected requests. */
-  refused = 0
+  rejectedCount = 0
 
   /** `perSecond` is the maximum total cost per second over all senders. */
   constructor(perSecond: number, seed: number) {
     this.maxCapacity = (perSecond * LIMIT_UPDATE_MS) / 1000
     this.capacity = this.maxCapacity
-    this.senders = new Senders(seed, EPOCH_MS)
-    this.bursts = new Levels(BURSTS, seed, BURST_MS)
-    this.owners = new Levels(ADDRESSES, seed, PEER_LIFETIME_MS)
-    this.inSwarms = new Levels(ADDRESSES, seed, PEER_LIFETIME_MS)
-    this.torrents = new Levels(TORRENTS, seed)
+    this.senders = new SenderCounters(seed, EPOCH_MS)
+    this.bursts = new DecayingCounters(BURSTS, seed, BURST_MS)
+    this.changesPerAddress = new DecayingCounters(ADDRESSES, seed, PEER_LIFETIME_MS)
+    this.changesPerSwarm = new DecayingCounters(ADDRESSES, seed, PEER_LIFETIME_MS)
+    this.torrents = new DecayingCounters(TORRENTS, seed)
   }
 
   /** True if a rate limit is currently in effect. */
-  get scarce(): boolean {
-    return this.allowance !== UNLIMITED
+  get isLimiting(): boolean {
+    return this.maxAdmittedLevel !== UNLIMITED
   }
 
   /**
    * Recalculates the limit if it is due. Call once per batch. `waiting` is the number of admitted requests
    * that have not been served yet.
    */
-  look(nowMs: number, waiting: number): void {
+  update(nowMs: number, waiting: number): void {
     const elapsedMs = nowMs - this.updatedMs
     if (elapsedMs < LIMIT_UPDATE_MS) return
     this.updatedMs = nowMs
-    this.senders.at(nowMs)
-    this.bursts.at(nowMs)
-    this.owners.at(nowMs)
-    this.inSwarms.at(nowMs)
-    this.torrents.at(nowMs)
+    this.senders.setTime(nowMs)
+    this.bursts.setTime(nowMs)
+    this.changesPerAddress.setTime(nowMs)
+    this.changesPerSwarm.setTime(nowMs)
+    this.torrents.setTime(nowMs)
     // The count from an idle period says nothing about capacity. Measuring resumes with the next interval.
-    if (elapsedMs > IDLE_MS) this.granted = 0
+    if (elapsedMs > IDLE_MS) this.admittedCost = 0
     // A recalculation may be late, so scale by the number of intervals that actually passed.
-    const looks = Math.min(elapsedMs, IDLE_MS) / LIMIT_UPDATE_MS
+    const demandWeight = Math.min(elapsedMs, IDLE_MS) / LIMIT_UPDATE_MS
     if (waiting <= MAX_BACKLOG) this.capacity = Math.min(this.maxCapacity, this.capacity * CAPACITY_GROWTH)
-    else if (this.granted > 0)
-      this.capacity = Math.min(this.maxCapacity, Math.max(MIN_ALLOWANCE, this.granted / looks / 2))
-    this.granted = 0
-    this.age(nowMs)
-    this.looks += looks
-    const fitting = this.fitting(this.capacity * this.looks)
+    else if (this.admittedCost > 0)
+      this.capacity = Math.min(this.maxCapacity, Math.max(MIN_ALLOWANCE, this.admittedCost / demandWeight / 2))
+    this.admittedCost = 0
+    this.ageDemand(nowMs)
+    this.demandWeight += demandWeight
+    const fitting = this.highestFittingLevel(this.capacity * this.demandWeight)
     this.saturated = fitting < MIN_ALLOWANCE
     // The levels of a flood's addresses scatter around the cutoff. Half the cutoff is below all of them.
-    this.allowance = fitting === UNLIMITED ? UNLIMITED : Math.max(fitting >> 1, MIN_ALLOWANCE)
-    if (this.scarce) {
-      if (nowMs - this.overloadedMs > CALM_MS) this.onsetMs = nowMs
+    this.maxAdmittedLevel = fitting === UNLIMITED ? UNLIMITED : Math.max(fitting >> 1, MIN_ALLOWANCE)
+    if (this.isLimiting) {
+      if (nowMs - this.overloadedMs > RECOVERY_MS) this.overloadStartMs = nowMs
       this.overloadedMs = nowMs
     }
-    this.looks *= DEMAND_DECAY
+    this.demandWeight *= DEMAND_DECAY
     for (let bucket = 0; bucket < BUCKETS; bucket++) this.demand[bucket]! *= DEMAND_DECAY
   }
 
@@ -155,7 +155,7 @@ export class Budget {
    * Shifts the histogram down when the levels are halved at a new epoch. Otherwise a flood would be admitted
    * for one interval.
    */
-  private age(nowMs: number): void {
+  private ageDemand(nowMs: number): void {
     const epoch = Math.floor(nowMs / EPOCH_MS)
     if (epoch === this.epoch + 1) {
       this.demand.copyWithin(0, 4)
@@ -167,7 +167,7 @@ export class Budget {
   /**
    * Returns the highest level up to which recent demand fits into `capacity`, or UNLIMITED if all of it fits.
    */
-  private fitting(capacity: number): number {
+  private highestFittingLevel(capacity: number): number {
     let sum = 0
     for (let bucket = 0; bucket < BUCKETS; bucket++) {
       sum += this.demand[bucket]!
@@ -177,8 +177,8 @@ export class Budget {
   }
 
   /** True if the address is currently rate-limited. Used for reporting. */
-  holds(a0: number, a1: number, v6: boolean): boolean {
-    return this.scarce && this.senders.charge(a0, a1, v6, 0) > this.allowance
+  isLimited(a0: number, a1: number, v6: boolean): boolean {
+    return this.isLimiting && this.senders.charge(a0, a1, v6, 0) > this.maxAdmittedLevel
   }
 
   /**
@@ -186,34 +186,34 @@ export class Budget {
    * in network order; IPv4 uses only `a0`. `torrent` is a word derived from the info_hash that other clients
    * cannot choose, or 0 for no torrent.
    */
-  grants(a0: number, a1: number, v6: boolean, torrent: number, cost: number): boolean {
+  admit(a0: number, a1: number, v6: boolean, torrent: number, cost: number): boolean {
     const addressKey = v6 ? this.senders.mix(a0, a1) : a0
     const sender = this.senders.charge(a0, a1, v6, cost)
-    const bursts = this.bursts.charge(addressKey, cost) > BURST && this.updatedMs - this.onsetMs < ONSET_MS
+    const bursts = this.bursts.charge(addressKey, cost) > BURST && this.updatedMs - this.overloadStartMs < ONSET_MS
     const swarm = torrent === 0 ? 0 : this.torrents.charge(torrent, cost)
     if (torrent !== 0 && this.exceedsPeerCaps(addressKey, torrent, a0, v6)) {
-      this.refused++
+      this.rejectedCount++
       return false
     }
     const level = Math.max(sender, swarm >> TORRENT_SHIFT)
     this.demand[bucketOf(level)]! += cost
-    if (level > this.allowance || (bursts && this.saturated)) {
-      this.refused++
+    if (level > this.maxAdmittedLevel || (bursts && this.saturated)) {
+      this.rejectedCount++
       return false
     }
-    this.granted += cost
+    this.admittedCost += cost
     return true
   }
 
   private exceedsPeerCaps(addressKey: number, torrent: number, a0: number, v6: boolean): boolean {
     const pairKey = this.senders.mix(addressKey, torrent)
-    if (this.owners.of(addressKey) >= this.ownedMost) return true
-    const full = this.inSwarms.of(pairKey) >= MAX_CHANGES_PER_SWARM
+    if (this.changesPerAddress.of(addressKey) >= this.maxChangesPerAddress) return true
+    const full = this.changesPerSwarm.of(pairKey) >= MAX_CHANGES_PER_SWARM
     if (full && (v6 ? addressClass6(a0, 0, 0, 1) : addressClass4(a0)) === PUBLIC) return true
     // Count only requests within the caps. Rejected clients retry, so counting them would lock the address
     // out forever.
-    this.owners.charge(addressKey, 1)
-    this.inSwarms.charge(pairKey, 1)
+    this.changesPerAddress.charge(addressKey, 1)
+    this.changesPerSwarm.charge(pairKey, 1)
     return false
   }
 }

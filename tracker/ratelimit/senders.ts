@@ -2,29 +2,29 @@
 // /32, IPv6 /64) or the scaled count of its network (/24, /48), whichever is higher. Addresses are words in
 // network order; IPv4 uses only `a0`.
 
-import { Levels } from './decaying-counters.ts'
+import { DecayingCounters } from './decaying-counters.ts'
 
 const ADDRESSES = 1 << 15
 const NETWORKS = 1 << 12
 /** A network has many users, so it gets the allowance of 8 addresses. */
 const NETWORK_SHIFT = 3
 
-export class Senders {
-  private readonly addresses: Levels
-  private readonly networks: Levels
+export class SenderCounters {
+  private readonly addresses: DecayingCounters
+  private readonly networks: DecayingCounters
   private readonly seed: number
 
   /** `epochMs` is the interval at which levels are halved. */
   constructor(seed: number, epochMs: number) {
     this.seed = seed
-    this.addresses = new Levels(ADDRESSES, seed, epochMs)
-    this.networks = new Levels(NETWORKS, seed, epochMs)
+    this.addresses = new DecayingCounters(ADDRESSES, seed, epochMs)
+    this.networks = new DecayingCounters(NETWORKS, seed, epochMs)
   }
 
   /** Sets the current time. */
-  at(nowMs: number): void {
-    this.addresses.at(nowMs)
-    this.networks.at(nowMs)
+  setTime(nowMs: number): void {
+    this.addresses.setTime(nowMs)
+    this.networks.setTime(nowMs)
   }
 
   /** Adds `cost` to a sender and returns its level. */

@@ -2,17 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RATE_LIMITED, SERVED, Talkers, talkersBuffer, talkersOf } from './top-talkers.ts'
+import { RATE_LIMITED, SERVED, TopTalkers, talkersBuffer, talkersOf } from './top-talkers.ts'
 
 test('estimates rates and shares of networks and torrents across all front ends', () => {
   const buffers = [talkersBuffer(), talkersBuffer()]
-  const frontEnds = buffers.map((buffer) => new Talkers(buffer))
+  const frontEnds = buffers.map((buffer) => new TopTalkers(buffer))
   const hash = new Int32Array([1, 2, 3, 4, 5])
   let nowMs = 5e9
   // Each front end gets 30,000 requests per second. A third come from one network and are for one torrent.
   for (const end = nowMs + 20_000; nowMs < end; nowMs += 1)
     for (const talkers of frontEnds) {
-      talkers.look(nowMs)
+      talkers.update(nowMs)
       for (let i = 0; i < 3; i++) {
         const weight = talkers.weight(10)
         if (weight === 0) continue
@@ -30,7 +30,7 @@ test('estimates rates and shares of networks and torrents across all front ends'
     }
   const { networks, torrents } = talkersOf(buffers, nowMs)
   assert.deepEqual([...networks[0]!.bytes.subarray(0, 4)], [0xc0, 2, 10, 0])
-  assert.equal(networks[0]!.fate, RATE_LIMITED)
+  assert.equal(networks[0]!.action, RATE_LIMITED)
   assert.ok(Math.abs(networks[0]!.perSecond / 20_000 - 1) < 0.2, `${networks[0]!.perSecond}`)
   assert.ok(Math.abs(networks[0]!.share * 3 - 1) < 0.2, `${networks[0]!.share}`)
   assert.equal(networks.length, 20)

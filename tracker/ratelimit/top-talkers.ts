@@ -40,10 +40,10 @@ export const talkersBuffer = (): SharedArrayBuffer =>
   new SharedArrayBuffer((TORRENTS + ENTRIES * ENTRY_WORDS) * 4)
 
 /** Records the samples of one front end. */
-export class Talkers {
+export class TopTalkers {
   private readonly words: Int32Array
   private readonly key = new Int32Array(5)
-  private halvedMs = 0
+  private lastHalvedMs = 0
   private sampleEvery = 1
   private sinceSample = 0
 
@@ -52,8 +52,8 @@ export class Talkers {
   }
 
   /** Halves the counts and adjusts the sampling rate when due. Call at least once per second. */
-  look(nowMs: number): void {
-    const elapsedMs = nowMs - this.halvedMs
+  update(nowMs: number): void {
+    const elapsedMs = nowMs - this.lastHalvedMs
     if (elapsedMs < HALVE_MS) return
     const { words } = this
     this.sampleEvery = Math.max(1, Math.floor(words[1]! / (HALVE_MS / 500) / SAMPLES_PER_SECOND))
@@ -64,7 +64,7 @@ export class Talkers {
       words[at + 6]! >>= by
       words[at + 8]! >>= by
     }
-    this.halvedMs = nowMs
+    this.lastHalvedMs = nowMs
     words[0] = nowMs & 0x7fffffff
   }
 
@@ -81,10 +81,10 @@ export class Talkers {
   }
 
   /** Counts one announce and samples it if due. The address is in the format of change records. */
-  announce(v6: boolean, address: Int32Array, infoHash: Int32Array, fate: number): void {
+  announce(v6: boolean, address: Int32Array, infoHash: Int32Array, action: number): void {
     const weight = this.weight(1)
     if (weight === 0) return
-    this.network(address[0]!, address[1]!, v6, weight, fate)
+    this.network(address[0]!, address[1]!, v6, weight, action)
     this.torrent(infoHash, 0, weight)
   }
 
@@ -92,13 +92,13 @@ export class Talkers {
    * Records a sample for the network of an address. The address is given as words in network order; IPv4 uses
    * only `a0`.
    */
-  network(a0: number, a1: number, v6: boolean, weight: number, fate: number): void {
+  network(a0: number, a1: number, v6: boolean, weight: number, action: number): void {
     const { key } = this
     key.fill(0)
     key[0] = v6 ? a0 : a0 & 0xffffff
     key[1] = v6 ? a1 & 0xffff : 0
     this.words[1]! += weight
-    this.count(HEAD_WORDS, v6 ? 6 : 4, weight, fate)
+    this.count(HEAD_WORDS, v6 ? 6 : 4, weight, action)
   }
 
   /** Records a sample for the info_hash at words[at..]. */
@@ -108,13 +108,13 @@ export class Talkers {
     this.count(TORRENTS, 1, weight, SERVED)
   }
 
-  private count(from: number, kind: number, weight: number, fate: number): void {
+  private count(from: number, kind: number, weight: number, action: number): void {
     const { words, key } = this
     let victim = from
     for (let at = from; at < from + ENTRIES * ENTRY_WORDS; at += ENTRY_WORDS) {
-      if (words[at + 1] === key[0] && words[at + 2] === key[1] && words[at] === kind && this.same(at)) {
+      if (words[at + 1] === key[0] && words[at + 2] === key[1] && words[at] === kind && this.hasSameKey(at)) {
         words[at + 6]! += weight
-        words[at + 7] = fate
+        words[at + 7] = action
         return
       }
       if (words[at + 6]! < words[victim + 6]!) victim = at
@@ -123,10 +123,10 @@ export class Talkers {
     words.set(key, victim + 1)
     words[victim + 8] = words[victim + 6]!
     words[victim + 6]! += weight
-    words[victim + 7] = fate
+    words[victim + 7] = action
   }
 
-  private same(at: number): boolean {
+  private hasSameKey(at: number): boolean {
     const { words, key } = this
     return words[at + 3] === key[2] && words[at + 4] === key[3] && words[at + 5] === key[4]
   }
@@ -140,7 +140,7 @@ export type Talker = {
   readonly perSecond: number
   /** Fraction of all requests (for a network) or of all announces (for a torrent). */
   readonly share: number
-  readonly fate: number
+  readonly action: number
 }
 
 /** Formats a talker's network, for example as 192.0.2.0/24 or 2001:db8:1::/48. */
@@ -172,9 +172,9 @@ export function talkersOf(
         if (words[at] === 0 || count <= 0) continue
         const name = words.subarray(at, at + 6).join()
         const perSecond = count / seconds + (sums[which]!.get(name)?.perSecond ?? 0)
-        const fate = Math.max(words[at + 7]!, sums[which]!.get(name)?.fate ?? 0)
+        const action = Math.max(words[at + 7]!, sums[which]!.get(name)?.action ?? 0)
         const bytes = new Uint8Array(words.slice(at + 1, at + 6).buffer)
-        sums[which]!.set(name, { kind: words[at]!, bytes, perSecond, share: 0, fate })
+        sums[which]!.set(name, { kind: words[at]!, bytes, perSecond, share: 0, action })
       }
     }
   }

@@ -7,7 +7,7 @@ import { type Core, loadCore } from '@skep/raft'
 import { messageInfo } from '@skep/raft/message.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Clients, Ledger } from './ledger.case.ts'
-import { begin } from './log/initialize.ts'
+import { initializeLog } from './log/initialize.ts'
 import type { LogStore, SnapshotRecord } from './log/log.ts'
 import { type MemoryDisk, memoryDisk } from './log/memory.ts'
 import { openLog } from './log/store.ts'
@@ -22,16 +22,16 @@ import { encodeBatchHead } from './transport/frames/frame-body.ts'
 const MINUTE = 60_000
 
 export type ClientRequest = {
-  readonly by: number
-  readonly askedMs: number
+  readonly memberId: number
+  readonly requestedMs: number
   outcome: string | null
-  answeredMs: number
+  respondedMs: number
 }
 
 /** One incarnation of a member. */
 class TestNode {
   readonly id: number
-  readonly world: Cluster
+  readonly cluster: Cluster
   readonly disk: MemoryDisk
   readonly log: LogStore
   readonly ledger: Ledger
@@ -51,7 +51,7 @@ class TestNode {
     ledger: Ledger,
     incarnation: number,
   ) {
-    this.world = world
+    this.cluster = world
     this.id = id
     this.disk = disk
     this.log = log
@@ -61,8 +61,8 @@ class TestNode {
     this.member = new Member(
       {
         ...{ core: world.core, group: 0, id, incarnation, log, machine: ledger, feed: this.clients },
-        ...{ keepaliveMs: 1000, missed: 2, lingerMs: 2, requestTimeoutMs: 3500, loose: false },
-        ...{ snapshotLogBytes: 64 * 1024 * 1024, fresh: incarnation === 1 },
+        ...{ keepaliveMs: 1000, maxMissedKeepalives: 2, lingerMs: 2, requestTimeoutMs: 3500, allowUnsyncedWrites: false },
+        ...{ snapshotLogBytes: 64 * 1024 * 1024, isFirstStart: incarnation === 1 },
         transport: {
           send: (_, to, message) => void this.send(to, RAFT, message),
           sendBatch: (_, to, inc, number, section) =>
@@ -73,8 +73,8 @@ class TestNode {
           flush: () => {},
         },
         snapshots: {
-          offer: (to, message) => world.carrySnapshot(this, to, Uint8Array.from(message)),
-          arrived: () => {},
+          offer: (to, message) => world.deliverSnapshot(this, to, Uint8Array.from(message)),
+          onSnapshotMessage: () => {},
         },
         ...world.options,
       },
@@ -85,7 +85,7 @@ class TestNode {
 
   /** This member's monotonic clock. Each member has a different offset. */
   get now(): number {
-    return this.world.nowMs + this.id * 1000
+    return this.cluster.nowMs + this.id * 1000
   }
 
   private send(to: number, kind: number, body: Uint8Array): boolean {
@@ -94,7 +94,7 @@ class TestNode {
     frame.sentUs = this.clock.toWire(this.now)
     // Encode the header to check that the frame is serializable.
     writeHeader(new DataView(new ArrayBuffer(64)), 0, frame, frame, body.length)
-    this.world.carry(frame)
+    this.cluster.deliver(frame)
     return true
   }
 
@@ -104,36 +104,36 @@ class TestNode {
   }
 
   /** Runs one loop iteration. Returns true if it did any work. */
-  async turn(): Promise<boolean> {
+  async runOnce(): Promise<boolean> {
     const { member, log } = this
     this.clients.nowMs = this.now
     if (this.busyUntilMs !== null) {
-      if (this.world.nowMs < this.busyUntilMs) return false
+      if (this.cluster.nowMs < this.busyUntilMs) return false
       if (log.failed !== null) {
-        member.stalled(this.now)
-        await log.heal().catch(() => {})
+        member.onDiskStalled(this.now)
+        await log.recover().catch(() => {})
         if (log.failed !== null) {
-          this.busyUntilMs = this.world.nowMs + 50
+          this.busyUntilMs = this.cluster.nowMs + 50
           return false
         }
         await member.replica.resume()
-        member.mended(this.now)
+        member.onDiskRecovered(this.now)
       }
       this.busyUntilMs = null
       member.finish(this.now)
       return true
     }
-    const did = member.turn(this.now)
-    if (did === WRITING) {
+    const didWork = member.runOnce(this.now)
+    if (didWork === WRITING) {
       await member.writing.catch(() => {})
-      this.busyUntilMs = this.world.nowMs + (log.failed === null ? this.world.diskMs : 0)
+      this.busyUntilMs = this.cluster.nowMs + (log.failed === null ? this.cluster.diskMs : 0)
     }
-    return did === DONE || did === WRITING || did !== IDLE
+    return didWork === DONE || didWork === WRITING || didWork !== IDLE
   }
 
-  due(): number {
+  nextDueMs(): number {
     if (this.busyUntilMs !== null) return this.busyUntilMs
-    return this.member.due(this.now) - this.id * 1000
+    return this.member.nextDueMs(this.now) - this.id * 1000
   }
 }
 
@@ -142,7 +142,7 @@ export type ClusterOptions = {
   readonly options?: Partial<MemberOptions<unknown>>
   /** Fractions of frames that are lost (`loss`) and duplicated (`twice`). */
   readonly loss?: number
-  readonly twice?: number
+  readonly duplication?: number
   /** Maximum random delay, added to a base latency of 0.2 ms. */
   readonly delayMs?: number
 }
@@ -153,11 +153,11 @@ export class Cluster {
   readonly core: Core
   readonly random: Random
   readonly options: Partial<MemberOptions<unknown>>
-  readonly lives = new Map<number, TestNode>()
-  readonly asked = new Map<number, ClientRequest>()
+  readonly nodes = new Map<number, TestNode>()
+  readonly requests = new Map<number, ClientRequest>()
   private readonly o: ClusterOptions
   private inFlight: { atMs: number; frame: Frame }[] = []
-  private readonly cut = new Set<string>()
+  private readonly cutLinks = new Set<string>()
   nowMs = 0
   diskMs = 0.3
   loss: number
@@ -180,8 +180,8 @@ export class Cluster {
     const cluster = new Cluster(await shared, o)
     for (const id of ids) {
       const disk = memoryDisk(`m${id}`)
-      const log = await openLog(disk, { group: 0, loose: false })
-      await begin(log, ids)
+      const log = await openLog(disk, { group: 0, allowUnsyncedWrites: false })
+      await initializeLog(log, ids)
       await cluster.boot(id, disk, log)
     }
     return cluster
@@ -191,50 +191,50 @@ export class Cluster {
     const ledger = new Ledger()
     await restoreSnapshot(log, ledger)
     const node = new TestNode(this, id, disk, log, ledger, await log.nextIncarnation())
-    this.lives.set(id, node)
+    this.nodes.set(id, node)
     return node
   }
 
   /** Starts a member with an empty log. */
-  async newcomer(id: number): Promise<TestNode> {
+  async addEmptyMember(id: number): Promise<TestNode> {
     const disk = memoryDisk(`m${id}`)
-    return this.boot(id, disk, await openLog(disk, { group: 0, loose: false }))
+    return this.boot(id, disk, await openLog(disk, { group: 0, allowUnsyncedWrites: false }))
   }
 
   kill(id: number): void {
-    const node = this.lives.get(id)!
+    const node = this.nodes.get(id)!
     node.alive = false
-    for (const asked of this.asked.values())
-      if (asked.by === id && asked.outcome === null) asked.outcome = 'lost'
+    for (const asked of this.requests.values())
+      if (asked.memberId === id && asked.outcome === null) asked.outcome = 'lost'
   }
 
   async restart(id: number): Promise<TestNode> {
-    const disk = this.lives.get(id)!.disk.crash()
-    return this.boot(id, disk, await openLog(disk, { group: 0, loose: false }))
+    const disk = this.nodes.get(id)!.disk.crash()
+    return this.boot(id, disk, await openLog(disk, { group: 0, allowUnsyncedWrites: false }))
   }
 
   /**
    * Partitions the two sides from each other in both directions, or heals the partition if `cut` is false.
    */
-  part(one: readonly number[], other: readonly number[], cut = true): void {
+  partition(one: readonly number[], other: readonly number[], cut = true): void {
     for (const a of one)
       for (const b of other)
-        for (const link of [`${a} ${b}`, `${b} ${a}`]) cut ? this.cut.add(link) : this.cut.delete(link)
+        for (const link of [`${a} ${b}`, `${b} ${a}`]) cut ? this.cutLinks.add(link) : this.cutLinks.delete(link)
   }
 
-  carry(frame: Frame): void {
-    if (!this.onFrame(frame) || this.cut.has(`${frame.from} ${frame.to}`) || this.random.chance(this.loss))
+  deliver(frame: Frame): void {
+    if (!this.onFrame(frame) || this.cutLinks.has(`${frame.from} ${frame.to}`) || this.random.chance(this.loss))
       return
-    const times = this.random.chance(this.o.twice ?? 0) ? 2 : 1
+    const times = this.random.chance(this.o.duplication ?? 0) ? 2 : 1
     for (let i = 0; i < times; i++)
       this.inFlight.push({ frame, atMs: this.nowMs + 0.2 + this.random.unit() * (this.o.delayMs ?? 0.3) })
   }
 
   /** Transfers a whole snapshot asynchronously. */
-  carrySnapshot(from: TestNode, to: number, message: Uint8Array): void {
-    const node = this.lives.get(to)
+  deliverSnapshot(from: TestNode, to: number, message: Uint8Array): void {
+    const node = this.nodes.get(to)
     const record = JSON.parse(Buffer.from(messageInfo(message)!.snapshot!.data).toString()) as SnapshotRecord
-    if (node?.alive !== true || this.cut.has(`${from.id} ${to}`)) {
+    if (node?.alive !== true || this.cutLinks.has(`${from.id} ${to}`)) {
       from.member.reportSnapshot(to, false)
       return
     }
@@ -252,45 +252,45 @@ export class Cluster {
   private streams: Promise<void>[] = []
 
   /** Submits a client change to member `by`. Returns its unique value. */
-  ask(by: number): number {
-    const node = this.lives.get(by)!
+  submit(memberId: number): number {
+    const node = this.nodes.get(memberId)!
     this.value++
     node.clients.nowMs = node.now
-    this.asked.set(this.value, { by, askedMs: this.nowMs, outcome: null, answeredMs: 0 })
+    this.requests.set(this.value, { memberId, requestedMs: this.nowMs, outcome: null, respondedMs: 0 })
     node.clients.ask(this.value)
     return this.value
   }
 
   private recordOutcome(value: number, outcome: string): void {
-    const asked = this.asked.get(value)!
+    const asked = this.requests.get(value)!
     assert.equal(asked.outcome, null, `the outcome of change ${value} was reported twice`)
     asked.outcome = outcome
-    asked.answeredMs = this.nowMs
+    asked.respondedMs = this.nowMs
   }
 
   private check(): void {
-    const leaders = this.living.filter(
-      (l) => l.member.replica.status.role === 'leader' && l.member.mayAnswer(l.now) && !l.paused,
+    const leaders = this.liveNodes.filter(
+      (l) => l.member.replica.status.role === 'leader' && l.member.canServeReads(l.now) && !l.paused,
     )
     assert.ok(leaders.length <= 1, `several leaders hold a lease at ${this.nowMs} ms: ${leaders.map((l) => l.id).join(', ')}`)
-    for (const node of this.living) {
-      if (!node.member.mayAnswer(node.now)) {
+    for (const node of this.liveNodes) {
+      if (!node.member.canServeReads(node.now)) {
         // Errors may be reported without a lease.
-        const errors = node.clients.told.filter((t) => t.outcome !== 'applied')
-        node.clients.told = node.clients.told.filter((t) => t.outcome === 'applied')
+        const errors = node.clients.undeliveredOutcomes.filter((t) => t.outcome !== 'applied')
+        node.clients.undeliveredOutcomes = node.clients.undeliveredOutcomes.filter((t) => t.outcome === 'applied')
         for (const t of errors) this.recordOutcome(t.value, t.outcome)
         continue
       }
-      for (const t of node.clients.told.splice(0)) this.recordOutcome(t.value, t.outcome)
+      for (const t of node.clients.undeliveredOutcomes.splice(0)) this.recordOutcome(t.value, t.outcome)
     }
   }
 
-  get living(): TestNode[] {
-    return [...this.lives.values()].filter((l) => l.alive)
+  get liveNodes(): TestNode[] {
+    return [...this.nodes.values()].filter((l) => l.alive)
   }
 
   get leader(): TestNode | null {
-    return this.living.find((l) => l.member.replica.leads && l.member.mayAnswer(l.now)) ?? null
+    return this.liveNodes.find((l) => l.member.replica.isLeader && l.member.canServeReads(l.now)) ?? null
   }
 
   /** Runs until the condition is true. Returns false if that does not happen within `ms`. */
@@ -300,8 +300,8 @@ export class Cluster {
       await this.settle()
       if (until()) return true
       const next = Math.min(
-        ...this.living.filter((l) => !l.paused).map((l) => l.due()),
-        ...this.inFlight.filter((a) => this.lives.get(a.frame.to)?.paused !== true).map((a) => a.atMs),
+        ...this.liveNodes.filter((l) => !l.paused).map((l) => l.nextDueMs()),
+        ...this.inFlight.filter((a) => this.nodes.get(a.frame.to)?.paused !== true).map((a) => a.atMs),
         Number.POSITIVE_INFINITY,
       )
       if (next > end) {
@@ -322,19 +322,19 @@ export class Cluster {
       busy = false
       await Promise.all(this.streams.splice(0))
       const due = this.inFlight.filter(
-        (a) => a.atMs <= this.nowMs && this.lives.get(a.frame.to)?.paused !== true,
+        (a) => a.atMs <= this.nowMs && this.nodes.get(a.frame.to)?.paused !== true,
       )
       this.inFlight = this.inFlight.filter((a) => !due.includes(a))
       due.sort((a, b) => a.atMs - b.atMs)
       for (const { frame } of due) {
-        const node = this.lives.get(frame.to)
+        const node = this.nodes.get(frame.to)
         if (node?.alive === true) node.receive(frame)
         busy = true
       }
-      for (const node of this.living) {
+      for (const node of this.liveNodes) {
         if (node.paused) continue
-        if (await node.turn()) busy = true
-        node.member.abandonLate(node.now)
+        if (await node.runOnce()) busy = true
+        node.member.abandonTimedOut(node.now)
         await node.member.replica.snapshots.running
       }
       this.check()
@@ -345,13 +345,13 @@ export class Cluster {
    * Asserts that all members have equal state, with every acknowledged change exactly once and no rejected
    * change.
    */
-  agree(): void {
-    const lives = this.living.filter((l) => !l.member.removed)
-    const [first, ...rest] = lives
+  assertConsistent(): void {
+    const nodes = this.liveNodes.filter((l) => !l.member.removed)
+    const [first, ...rest] = nodes
     for (const l of rest) assert.deepEqual(l.ledger.values, first!.ledger.values, `members ${l.id} and ${first!.id} have different states`)
     const values = new Set(first!.ledger.values)
     assert.equal(values.size, first!.ledger.values.length, 'a change was applied twice')
-    for (const [value, { outcome }] of this.asked) {
+    for (const [value, { outcome }] of this.requests) {
       if (outcome === 'applied') assert.ok(values.has(value), `change ${value} was acknowledged but is not in the state`)
       if (outcome === 'refused') assert.ok(!values.has(value), `change ${value} was rejected but is in the state`)
     }
@@ -359,7 +359,7 @@ export class Cluster {
 
   outcomes(): Record<string, number> {
     const counts: Record<string, number> = {}
-    for (const { outcome } of this.asked.values())
+    for (const { outcome } of this.requests.values())
       counts[outcome ?? 'waiting'] = (counts[outcome ?? 'waiting'] ?? 0) + 1
     return counts
   }

@@ -3,16 +3,16 @@
 
 import type { Core } from '@skep/raft'
 import { loadCore } from '@skep/raft'
-import type { Source } from './batches/source.ts'
-import { begin } from './log/initialize.ts'
+import type { EntrySource } from './batches/source.ts'
+import { initializeLog } from './log/initialize.ts'
 import type { LogStore } from './log/log.ts'
-import type { Machine, MachineSnapshot } from './ready-loop/state-machine.ts'
+import type { StateMachine, MachineSnapshot } from './ready-loop/state-machine.ts'
 import type { ReplicaOptions } from './ready-loop/replica.ts'
 import { DONE, IDLE, Replica } from './ready-loop/replica.ts'
 import { restoreSnapshot } from './ready-loop/snapshots.ts'
 
 /** State machine that sums the uint32 at the start of each entry and records the calls that it receives. */
-export class Counter implements Machine {
+export class Counter implements StateMachine {
   sum = 0
   seen: string[] = []
   apply(index: number, _term: number, data: Uint8Array): void {
@@ -41,11 +41,11 @@ export class Counter implements Machine {
 }
 
 /** Entry source that proposes each queued number immediately, one per entry. */
-export class Numbers implements Source {
+export class Numbers implements EntrySource {
   queue: number[] = []
   size = 8
   events: string[] = []
-  due(nowMs: number): number {
+  nextDueMs(nowMs: number): number {
     return this.queue.length > 0 ? nowMs : Number.POSITIVE_INFINITY
   }
   next(): Uint8Array | null {
@@ -72,7 +72,7 @@ export const testCore = (): Promise<Core> => (shared ??= loadCore({ random: () =
 export type World = { replica: Replica; counter: Counter; numbers: Numbers; now: number }
 
 export const startReplica = async (log: LogStore, options: Partial<ReplicaOptions> = {}): Promise<World> => {
-  await begin(log, [1])
+  await initializeLog(log, [1])
   const counter = new Counter()
   await restoreSnapshot(log, counter)
   const numbers = new Numbers()
@@ -88,7 +88,7 @@ export const startReplica = async (log: LogStore, options: Partial<ReplicaOption
       tickMs: 100,
       electionTicks: 20,
       heartbeatTicks: 10,
-      loose: false,
+      allowUnsyncedWrites: false,
       snapshotLogBytes: 64 * 1024 * 1024,
       ...options,
     },
@@ -101,7 +101,7 @@ export const startReplica = async (log: LogStore, options: Partial<ReplicaOption
 /** Runs the loop until it is idle. */
 export const settle = async (w: World): Promise<void> => {
   for (;;) {
-    const what = w.replica.turn(w.now)
+    const what = w.replica.runOnce(w.now)
     if (what === IDLE) return
     if (what === DONE) continue
     await w.replica.writing

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { drive, newDriveStats } from './event-loop.ts'
+import { runEventLoop, newEventLoopStats } from './event-loop.ts'
 import { entries, OPTIONS } from './log/log.case.ts'
 import { LogWriteFailed } from './log/log.ts'
 import { memoryDisk } from './log/memory.ts'
@@ -19,11 +19,11 @@ test('after a failed write outside the loop, the log recovers before the next Re
   const calls: string[] = []
   let writing = Promise.resolve()
   let turns = 0
-  await drive(
+  await runEventLoop(
     {
       log,
       member: {
-        turn: () => {
+        runOnce: () => {
           turns++
           calls.push(`turn with a log that ${log.failed === null ? 'works' : 'fails'}`)
           if (turns > 1) return turns === 2 ? DONE : IDLE
@@ -34,22 +34,22 @@ test('after a failed write outside the loop, the log recovers before the next Re
           return writing
         },
         finish: () => calls.push('written'),
-        due: () => 0,
-        stalled: () => calls.push('stalled'),
-        mended: () => calls.push('mended'),
+        nextDueMs: () => 0,
+        onDiskStalled: () => calls.push('stalled'),
+        onDiskRecovered: () => calls.push('mended'),
         replica: { resume: async () => {} },
-      } as unknown as Parameters<typeof drive>[0]['member'],
+      } as unknown as Parameters<typeof runEventLoop>[0]['member'],
       now: () => calls.length * 100,
-      between: () => {},
-      published: () => {},
+      beforeIteration: () => {},
+      publishState: () => {},
       sleep: async () => {},
       pause: async () => {
         disk.fault = 'none'
       },
-      failing: () => {},
-      ended: () => turns >= 3,
+      onWriteError: () => {},
+      shouldExit: () => turns >= 3,
     },
-    newDriveStats(),
+    newEventLoopStats(),
   )
   assert.deepEqual(calls.slice(0, 4), ['stalled', 'mended', 'turn with a log that works', 'written'])
   assert.equal(log.lastIndex, 5)

@@ -14,44 +14,44 @@ const MAX_RETRY_MS = 5000
 /** Interval at which a member with a failing log notifies the other members and its clients. */
 const STALL_NOTIFY_MS = 50
 
-export type DriveOptions = {
-  readonly member: Pick<Member<never>, 'turn' | 'finish' | 'writing' | 'stalled' | 'mended' | 'replica'>
+export type EventLoopOptions = {
+  readonly member: Pick<Member<never>, 'runOnce' | 'finish' | 'writing' | 'onDiskStalled' | 'onDiskRecovered' | 'replica'>
   readonly log: LogStore
   now(): number
   /** Called before each iteration, for work outside Raft. */
-  between(nowMs: number): void
+  beforeIteration(nowMs: number): void
   /** Called after work was done, to update the member's externally visible state. */
-  published(): void
+  publishState(): void
   /** Resolves when input arrives or the member's next deadline passes. */
   sleep(): Promise<void>
   pause(ms: number): Promise<void>
   /** Called with the write error before each recovery attempt, and with null once writes work again. */
-  failing(error: LogWriteFailed | null): void
+  onWriteError(error: LogWriteFailed | null): void
   /** Returns true if the loop should exit. */
-  ended(): boolean
+  shouldExit(): boolean
 }
 
-export type DriveStats = { readonly syncMs: ReturnType<typeof histogram>; failedWrites: number }
+export type EventLoopStats = { readonly syncMs: ReturnType<typeof histogram>; failedWrites: number }
 
 /**
  * Runs the loop until `ended` returns true, updating the statistics in `driven`. Throws any error other than
  * a failed log write.
  */
-export const drive = async (s: DriveOptions, driven: DriveStats): Promise<void> => {
+export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStats): Promise<void> => {
   const { member } = s
-  while (!s.ended()) {
+  while (!s.shouldExit()) {
     // A write outside the loop (snapshot, compaction) has failed. The log accepts nothing until it recovers,
     // so do not take a Ready, whose entries could not be persisted.
-    if (s.log.failed !== null && !(await recoverLog(s, driven))) return
+    if (s.log.failed !== null && !(await recoverLog(s, loopStats))) return
     const now = s.now()
-    s.between(now)
-    const did = member.turn(now)
-    s.published()
+    s.beforeIteration(now)
+    const did = member.runOnce(now)
+    s.publishState()
     if (did === DONE) continue
     if (did === WRITING) {
-      if (!(await awaitWrite(s, now, driven))) return
+      if (!(await awaitWrite(s, now, loopStats))) return
       member.finish(s.now())
-      s.published()
+      s.publishState()
       continue
     }
     await s.sleep()
@@ -59,39 +59,39 @@ export const drive = async (s: DriveOptions, driven: DriveStats): Promise<void> 
 }
 
 /** Awaits the current write, recovering the log if it fails. Returns false if the loop was stopped first. */
-const awaitWrite = async (s: DriveOptions, began: number, driven: DriveStats): Promise<boolean> => {
+const awaitWrite = async (s: EventLoopOptions, startMs: number, loopStats: EventLoopStats): Promise<boolean> => {
   try {
     await s.member.writing
-    observe(driven.syncMs, s.now() - began)
+    observe(loopStats.syncMs, s.now() - startMs)
     return true
   } catch (error) {
     if (!(error instanceof LogWriteFailed)) throw error
   }
-  return recoverLog(s, driven)
+  return recoverLog(s, loopStats)
 }
 
 /**
  * Blocks the loop until the log has recovered, because a Ready must be on disk before it is sent or counted
  * as stored. Returns false if the loop was stopped first.
  */
-const recoverLog = async (s: DriveOptions, driven: DriveStats): Promise<boolean> => {
+const recoverLog = async (s: EventLoopOptions, loopStats: EventLoopStats): Promise<boolean> => {
   for (let wait = INITIAL_RETRY_MS; s.log.failed !== null; wait = Math.min(2 * wait, MAX_RETRY_MS)) {
-    driven.failedWrites++
-    s.failing(s.log.failed)
-    for (const untilMs = s.now() + wait; s.now() < untilMs && !s.ended(); ) {
-      s.member.stalled(s.now())
-      s.published()
+    loopStats.failedWrites++
+    s.onWriteError(s.log.failed)
+    for (const untilMs = s.now() + wait; s.now() < untilMs && !s.shouldExit(); ) {
+      s.member.onDiskStalled(s.now())
+      s.publishState()
       await s.pause(STALL_NOTIFY_MS)
     }
-    if (s.ended()) return false
-    await s.log.heal().catch((error: unknown) => {
+    if (s.shouldExit()) return false
+    await s.log.recover().catch((error: unknown) => {
       if (!(error instanceof LogWriteFailed)) throw error
     })
   }
   await s.member.replica.resume()
-  s.member.mended(s.now())
-  s.failing(null)
+  s.member.onDiskRecovered(s.now())
+  s.onWriteError(null)
   return true
 }
 
-export const newDriveStats = (): DriveStats => ({ syncMs: histogram(), failedWrites: 0 })
+export const newEventLoopStats = (): EventLoopStats => ({ syncMs: histogram(), failedWrites: 0 })

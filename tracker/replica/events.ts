@@ -42,7 +42,7 @@ const MAX_EVENTS = 1000
  */
 const MAX_AUDIT_EVENTS = 500
 
-export class Timeline {
+export class EventLog {
   private readonly events: ClusterEvent[] = []
   private count = 0
 

@@ -1,8 +1,8 @@
 // A state machine and feed for member tests. Clients submit numbers in batches, and each batch is applied
 // once and in order. Entries are JSON.
 
-import type { Fed, Feed } from './batches/feed.ts'
-import type { Machine, MachineSnapshot } from './ready-loop/state-machine.ts'
+import type { FeedBatch, Feed } from './batches/feed.ts'
+import type { StateMachine, MachineSnapshot } from './ready-loop/state-machine.ts'
 
 type Section = { member: number; incarnation: number; number: number; values: number[] }
 type Batch = { readonly values: number[]; abandoned: boolean }
@@ -11,7 +11,7 @@ const json = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value))
 const parse = <T>(bytes: Uint8Array): T => JSON.parse(Buffer.from(bytes).toString()) as T
 
 /** State machine that holds all applied values in order, and each member's last batch. */
-export class Ledger implements Machine {
+export class Ledger implements StateMachine {
   values: number[] = []
   timeMs = 0
   last = new Map<number, { incarnation: number; number: number }>()
@@ -63,7 +63,7 @@ export class Clients implements Feed<Batch> {
   /** Values waiting for a batch, with their arrival times. */
   waiting: { value: number; sinceMs: number }[] = []
   /** Outcomes not yet delivered to clients. Successful responses are sent only under a lease. */
-  told: { value: number; outcome: string }[] = []
+  undeliveredOutcomes: { value: number; outcome: string }[] = []
   private pending: Batch[] = []
   private lastMs = Number.NEGATIVE_INFINITY
   nowMs = 0
@@ -85,13 +85,13 @@ export class Clients implements Feed<Batch> {
     this.waiting.push(...values.map((value) => ({ value, sinceMs: this.nowMs })))
   }
   private reportAll(values: readonly number[], outcome: string): void {
-    for (const value of values) this.told.push({ value, outcome })
+    for (const value of values) this.undeliveredOutcomes.push({ value, outcome })
   }
 
-  due(nowMs: number, lingerMs: number): number {
+  nextDueMs(nowMs: number, lingerMs: number): number {
     return this.waiting.length === 0 ? Number.POSITIVE_INFINITY : Math.max(nowMs, this.lastMs + lingerMs)
   }
-  next(number: number, nowMs: number): Fed<Batch> | null {
+  next(number: number, nowMs: number): FeedBatch<Batch> | null {
     const taken = this.waiting.splice(0, 10)
     if (taken.length === 0) return null
     this.lastMs = nowMs
@@ -102,12 +102,12 @@ export class Clients implements Feed<Batch> {
     const { member, incarnation } = this
     return { section: json({ member, incarnation, number, values }), content, sinceMs: taken[0]!.sinceMs }
   }
-  end(content: Batch, outcome: 'applied' | 'refused' | 'unknown'): void {
+  reportOutcome(content: Batch, outcome: 'applied' | 'refused' | 'unknown'): void {
     if (!content.abandoned) this.reportAll(content.values, outcome)
     if (outcome === 'unknown') content.abandoned = true
     else this.pending.splice(this.pending.indexOf(content), 1)
   }
-  refuseWaiting(): number {
+  rejectWaiting(): number {
     const rejected = this.waiting.splice(0)
     this.reportAll(
       rejected.map((w) => w.value),
@@ -124,14 +124,14 @@ export class Clients implements Feed<Batch> {
     )
     return timedOut.length
   }
-  tell(): void {}
-  entry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
+  publishOutcomes(): void {}
+  encodeEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
     return json({ timeMs, sections: sections.map((s) => parse<Section>(s)) })
   }
-  first(): null {
+  bootstrapEntry(): null {
     return null
   }
-  fits(section: Uint8Array, member: number, incarnation: number, number: number): boolean {
+  isValidSection(section: Uint8Array, member: number, incarnation: number, number: number): boolean {
     try {
       const s = parse<Section>(section)
       return s.member === member && s.incarnation === incarnation && s.number === number

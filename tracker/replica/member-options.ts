@@ -3,7 +3,7 @@
 import type { ConfState, Core, Entry } from '@skep/raft'
 import type { Feed } from './batches/feed.ts'
 import type { LogStore } from './log/log.ts'
-import type { Machine } from './ready-loop/state-machine.ts'
+import type { StateMachine } from './ready-loop/state-machine.ts'
 import type { ClusterTransport } from './transport/frames/types.ts'
 
 /** The part of the transport that a member uses. */
@@ -22,7 +22,7 @@ export interface SnapshotTransport {
    */
   offer(to: number, message: Uint8Array): void
   /** Handles a received MsgSnap. Call `Member.stepSnapshot` once the snapshot is complete and synced. */
-  arrived(from: number, message: Uint8Array): void
+  onSnapshotMessage(from: number, message: Uint8Array): void
 }
 
 export type MemberOptions<T> = {
@@ -31,7 +31,7 @@ export type MemberOptions<T> = {
   readonly id: number
   readonly incarnation: number
   readonly log: LogStore
-  readonly machine: Machine
+  readonly machine: StateMachine
   readonly feed: Feed<T>
   readonly transport: MemberTransport
   readonly snapshots: SnapshotTransport | null
@@ -40,15 +40,15 @@ export type MemberOptions<T> = {
    * Number of missed keepalives after which the leader is considered dead. The election timeout is `missed *
    * keepaliveMs`.
    */
-  readonly missed: number
+  readonly maxMissedKeepalives: number
   /** How long a batch or section waits for more changes. */
   readonly lingerMs: number
   /** Maximum time that a change waits for its outcome. */
   readonly requestTimeoutMs: number
-  readonly loose: boolean
+  readonly allowUnsyncedWrites: boolean
   readonly snapshotLogBytes: number
   /** True on the first start, when no leader's lease can depend on this member. */
-  readonly fresh: boolean
+  readonly isFirstStart: boolean
   /** Returns a member's leadership preference, where higher is better. Defaults to the member ID. */
   readonly preference?: (id: number) => number
   /** If true, the leader transfers leadership to a caught-up member with a higher preference. */
@@ -57,18 +57,18 @@ export type MemberOptions<T> = {
    * Returns true if this member leads by request. It then ignores preferences until the next election or
    * membership change.
    */
-  readonly staysPut?: () => boolean
+  readonly leadsByRequest?: () => boolean
   /**
    * Returns the applied cluster version. Members that do not support it are ignored. By default there is no
    * such check.
    */
-  readonly level?: () => number
+  readonly clusterVersion?: () => number
   readonly onLeading?: (leads: boolean) => void
   /**
    * Called when the lease is given up for a leadership transfer. Front ends must stop serving before the
    * transfer starts.
    */
-  readonly onYield?: () => void
+  readonly onLeaseReleased?: () => void
   /** Called after a configuration change is applied. `entry` is null if it came from a snapshot. */
   readonly onConfState?: (confState: ConfState, entry: Entry | null) => void
 }

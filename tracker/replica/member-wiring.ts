@@ -2,23 +2,23 @@
 // member owns: the time, the Raft status and the joint configuration. member.ts runs them.
 
 import type { ConfState, Entry, Status } from '@skep/raft'
-import { Forward } from './batches/forward.ts'
-import { Leading } from './batches/leader.ts'
+import { BatchForwarder } from './batches/forward.ts'
+import { LeaderBatcher } from './batches/leader.ts'
 import { Linger } from './batches/linger.ts'
-import type { Timeline } from './events.ts'
+import type { EventLog } from './events.ts'
 import { Candidacy } from './leadership/candidacy.ts'
-import type { JointEnd } from './leadership/joint-exit.ts'
+import type { JointExit } from './leadership/joint-exit.ts'
 import { leaseMs } from './leadership/lease.ts'
 import { Leases } from './leadership/leases.ts'
-import { ReadyVotes } from './leadership/ready-votes.ts'
+import { DiskHealth } from './leadership/ready-votes.ts'
 import type { MemberOptions } from './member-options.ts'
 import { foreignBatchMessage } from './directory/incarnations.ts'
 import { LeadershipTransfers } from './planned-transfers.ts'
-import { Outgoing } from './outgoing.ts'
+import { OutgoingMessages } from './outgoing.ts'
 import type { Peers } from './peers.ts'
 import { Replica } from './ready-loop/replica.ts'
-import { Stall } from './stall.ts'
-import { NOTICE_REFUSED } from './transport/frames/frame-body.ts'
+import { DiskStall } from './stall.ts'
+import { NOTICE_REJECTED } from './transport/frames/frame-body.ts'
 
 /** Ticks per keepalive interval. The election timeout is `missed` times this. */
 export const KEEPALIVE_TICKS = 10
@@ -31,34 +31,34 @@ const HEARTBEAT_TICKS = 2
 
 /** Access from the components to the member. Hooks are not called until wiring is complete. */
 export type Hooks = {
-  readonly events: Timeline
+  readonly events: EventLog
   readonly peers: Peers
   /** Returns the time of the current step. */
   readonly now: () => number
   /** Returns the Raft status as last read by the member. */
   readonly status: () => Status
   /** Returns true if member `id` does not support the cluster version. */
-  readonly tooOld: (id: number) => boolean
-  readonly joint: () => JointEnd
+  readonly isTooOld: (id: number) => boolean
+  readonly joint: () => JointExit
   readonly others: () => readonly number[]
-  readonly yields: () => void
+  readonly releaseLease: () => void
   /** Stops this incarnation, with a reason. */
-  readonly refuse: (reason: string) => void
-  readonly leads: (leads: boolean, nowMs: number) => void
+  readonly rejectIncarnation: (reason: string) => void
+  readonly onLeadershipChange: (leads: boolean, nowMs: number) => void
   readonly configured: (confState: ConfState, entry: Entry | null) => void
 }
 
 export type MemberComponents<T> = {
   readonly linger: Linger
   readonly leases: Leases
-  readonly votes: ReadyVotes
-  readonly outgoing: Outgoing
-  readonly forward: Forward<T>
-  readonly leading: Leading<T>
+  readonly diskHealth: DiskHealth
+  readonly outgoing: OutgoingMessages
+  readonly forward: BatchForwarder<T>
+  readonly leading: LeaderBatcher<T>
   readonly replica: Replica
   readonly candidacy: Candidacy
-  readonly moves: LeadershipTransfers
-  readonly stall: Stall<T>
+  readonly leadershipTransfers: LeadershipTransfers
+  readonly stall: DiskStall<T>
 }
 
 /** Returns all voters, including the outgoing ones of a joint configuration. */
@@ -68,79 +68,79 @@ export const votersOf = ({ voters, votersOutgoing }: ConfState): number[] => [
 
 export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: Hooks): MemberComponents<T> {
   const { id, incarnation, feed, transport, group, keepaliveMs } = options
-  const { events, tooOld } = hooks
+  const { events, isTooOld } = hooks
   const preference = options.preference ?? ((member: number) => member)
   const linger = new Linger(options.lingerMs)
   const tickMs = keepaliveMs / KEEPALIVE_TICKS
-  const electionTicks = KEEPALIVE_TICKS * options.missed
+  const electionTicks = KEEPALIVE_TICKS * options.maxMissedKeepalives
   const leases = new Leases(id, leaseMs(electionTicks, tickMs), (to) => transport.keepalive(group, to))
-  const yields = (): void => {
-    hooks.yields()
-    options.onYield?.()
+  const releaseLease = (): void => {
+    hooks.releaseLease()
+    options.onLeaseReleased?.()
   }
-  const votes = new ReadyVotes(electionTicks * tickMs)
-  const outgoing: Outgoing = new Outgoing({
-    send: (to, message) => (tooOld(to) ? undefined : transport.send(group, to, message)),
+  const diskHealth = new DiskHealth(electionTicks * tickMs)
+  const outgoing: OutgoingMessages = new OutgoingMessages({
+    send: (to, message) => (isTooOld(to) ? undefined : transport.send(group, to, message)),
     linger,
-    admits: (to) => hooks.joint().admits(to, hooks.status().commit),
+    canSendEntries: (to) => hooks.joint().canSendEntries(to, hooks.status().commit),
     snapshot: (to, message) => {
-      if (tooOld(to)) return hooks.peers.withhold(to)
+      if (isTooOld(to)) return hooks.peers.withhold(to)
       events.add(hooks.now(), 'snapshot sent', hooks.status().term, to)
       options.snapshots?.offer(to, message)
     },
-    voted: () => candidacy.election.rival(hooks.now(), votersOf(replica.confState).length),
-    yields,
+    onVoteGranted: () => candidacy.election.postpone(hooks.now(), votersOf(replica.confState).length),
+    releaseLease,
   })
   const sendBatch = (to: number, number: number, section: Uint8Array): boolean =>
     transport.sendBatch(group, to, incarnation, number, section)
-  const forward = new Forward({
-    ...{ id, incarnation, feed, linger, send: sendBatch, againMs: keepaliveMs },
-    strange: (batchIncarnation, number) => hooks.refuse(foreignBatchMessage(batchIncarnation, number)),
+  const forward = new BatchForwarder({
+    ...{ id, incarnation, feed, linger, send: sendBatch, resendAfterMs: keepaliveMs },
+    onForeignBatch: (batchIncarnation, number) => hooks.rejectIncarnation(foreignBatchMessage(batchIncarnation, number)),
   })
-  const leading: Leading<T> = new Leading({
+  const leading: LeaderBatcher<T> = new LeaderBatcher({
     ...{ id, incarnation, feed, linger, forward },
-    held: () => hooks.joint().underWay !== null,
-    uncommitted: () => replica.status.commit < replica.status.lastIndex,
-    notice: (to, batchIncarnation, number) =>
-      transport.sendNotice(group, to, batchIncarnation, number, NOTICE_REFUSED),
-    onLeading: hooks.leads,
+    isPaused: () => hooks.joint().inProgress !== null,
+    hasUncommitted: () => replica.status.commit < replica.status.lastIndex,
+    sendRejection: (to, batchIncarnation, number) =>
+      transport.sendNotice(group, to, batchIncarnation, number, NOTICE_REJECTED),
+    onLeading: hooks.onLeadershipChange,
     term: () => replica.status.term,
   })
   const replica: Replica = new Replica(
     {
       ...{ core: options.core, group, id, log: options.log, machine: options.machine },
-      ...{ loose: options.loose, snapshotLogBytes: options.snapshotLogBytes },
+      ...{ allowUnsyncedWrites: options.allowUnsyncedWrites, snapshotLogBytes: options.snapshotLogBytes },
       ...{ tickMs, electionTicks, heartbeatTicks: HEARTBEAT_TICKS },
       source: sourceOf(leading, hooks),
-      transport: { send: (_: number, to: number, m: Uint8Array) => outgoing.post(to, m, hooks.now()) },
+      transport: { send: (_: number, to: number, m: Uint8Array) => outgoing.send(to, m, hooks.now()) },
     },
     nowMs,
   )
-  const quiet = options.fresh || replica.alone
-  const candidacy = new Candidacy({ id, tickMs, electionTicks, preference, quiet }, nowMs)
-  const moves = new LeadershipTransfers({
+  const skipStartupWait = options.isFirstStart || replica.isSoleVoter
+  const candidacy = new Candidacy({ id, tickMs, electionTicks, preference, skipStartupWait }, nowMs)
+  const leadershipTransfers = new LeadershipTransfers({
     ...{ id, keepaliveMs, timeoutMs: candidacy.election.timeoutMs, preference },
     preferHighest: options.preferHighest ?? false,
-    staysPut: options.staysPut ?? (() => false),
-    ...{ replica, votes, events, outgoing },
-    hold: (holding) => {
-      leading.holding = holding
+    leadsByRequest: options.leadsByRequest ?? (() => false),
+    ...{ replica, diskHealth, events, outgoing },
+    pauseProposals: (holding) => {
+      leading.pausedForTransfer = holding
     },
   })
-  const stall = new Stall({
-    ...{ id, group, transport, feed, events, forward, leading, votes, everyMs: HEARTBEAT_TICKS * tickMs },
+  const stall = new DiskStall({
+    ...{ id, group, transport, feed, events, forward, leading, diskHealth, intervalMs: HEARTBEAT_TICKS * tickMs },
     others: hooks.others,
-    heir: () => moves.successor(hooks.now()),
-    yields,
+    successor: () => leadershipTransfers.successor(hooks.now()),
+    releaseLease,
   })
-  return { linger, leases, votes, outgoing, forward, leading, replica, candidacy, moves, stall }
+  return { linger, leases, diskHealth, outgoing, forward, leading, replica, candidacy, leadershipTransfers, stall }
 }
 
 const sourceOf = <T>(
-  leading: Leading<T>,
+  leading: LeaderBatcher<T>,
   hooks: Hooks,
 ): ConstructorParameters<typeof Replica>[0]['source'] => ({
-  due: (nowMs) => leading.due(nowMs),
+  nextDueMs: (nowMs) => leading.nextDueMs(nowMs),
   next: (nowMs) => leading.next(nowMs),
   proposed: (appended) => leading.proposed(appended),
   leading: (nowMs) => leading.leading(nowMs),

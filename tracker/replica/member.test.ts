@@ -13,12 +13,12 @@ const waitForLeader = async (c: Cluster): Promise<void> => {
 }
 /** Runs until every live member holds a lease. */
 const waitForLeases = async (c: Cluster): Promise<void> => {
-  const all = (): boolean => c.living.every((l) => l.member.mayAnswer(l.now))
+  const all = (): boolean => c.liveNodes.every((l) => l.member.canServeReads(l.now))
   assert.ok(await c.until(all, 10_000), 'not every member holds a lease')
 }
 const traffic = async (c: Cluster, rounds: number, everyMs = 3): Promise<void> => {
   for (let i = 0; i < rounds; i++) {
-    for (const l of c.living) c.ask(l.id)
+    for (const l of c.liveNodes) c.submit(l.id)
     await c.run(everyMs)
   }
 }
@@ -30,13 +30,13 @@ test('three members elect the highest ID, and each serves its own clients', asyn
   await traffic(c, 30)
   await c.run(1000)
   assert.deepEqual(c.outcomes(), { applied: 90 })
-  c.agree()
+  c.assertConsistent()
 })
 
 test('all members of an idle cluster hold a lease without interruption', async () => {
   const c = await Cluster.of(FIVE)
   await waitForLeases(c)
-  const gap = await c.until(() => c.living.some((l) => !l.member.mayAnswer(l.now)), 15_000)
+  const gap = await c.until(() => c.liveNodes.some((l) => !l.member.canServeReads(l.now)), 15_000)
   assert.equal(gap, false, `at ${c.nowMs}`)
   // The cluster time advances too.
   assert.ok(c.leader!.ledger.timeMs > 13_000)
@@ -51,7 +51,7 @@ test('batches of several members share entries, and commit notifications are pig
   const entries = c.leader!.member.replica.status.lastIndex - before
   assert.deepEqual(c.outcomes(), { applied: 180 })
   assert.ok(entries < 60, `${entries} entries for 180 changes`)
-  assert.ok(c.leader!.member.commitNotices > 20, `${c.leader!.member.commitNotices}`)
+  assert.ok(c.leader!.member.mergedCommitNotifications > 20, `${c.leader!.member.mergedCommitNotifications}`)
 })
 
 test('under load an entry waits for the previous commit, unless the round trip is slow', async () => {
@@ -75,7 +75,7 @@ test('killing the leader after any number of frames loses no acknowledged change
     const c = await Cluster.of(THREE, { seed: frames })
     await waitForLeases(c)
     const leader = c.leader!
-    for (const id of THREE) for (let i = 0; i < 3; i++) c.ask(id)
+    for (const id of THREE) for (let i = 0; i < 3; i++) c.submit(id)
     let left = frames
     c.onFrame = () => {
       if (--left === 0) c.kill(leader.id)
@@ -88,22 +88,22 @@ test('killing the leader after any number of frames loses no acknowledged change
     await waitForLeader(c)
     // The 2 s election timeout, plus the margin and the vote.
     assert.ok(c.nowMs - killedMs < 2500, `silence of ${c.nowMs - killedMs} ms after ${frames} frames`)
-    for (const l of c.living) c.ask(l.id)
+    for (const l of c.liveNodes) c.submit(l.id)
     await c.run(100)
-    for (const [value, a] of c.asked)
-      if (a.by !== leader.id) assert.equal(a.outcome, 'applied', `${value} after ${frames} frames`)
+    for (const [value, a] of c.requests)
+      if (a.memberId !== leader.id) assert.equal(a.outcome, 'applied', `${value} after ${frames} frames`)
     await c.restart(leader.id)
     await c.run(3000)
-    c.agree()
+    c.assertConsistent()
   }
 })
 
 test('with lost, duplicated and reordered frames, each change is resolved once and all tables agree', async () => {
   for (let seed = 1; seed <= 4; seed++) {
-    const c = await Cluster.of(seed % 2 === 0 ? THREE : FIVE, { seed, loss: 0.1, twice: 0.1, delayMs: 30 })
+    const c = await Cluster.of(seed % 2 === 0 ? THREE : FIVE, { seed, loss: 0.1, duplication: 0.1, delayMs: 30 })
     await c.until(() => c.leader !== null, 60_000)
     for (let i = 0; i < 40; i++) {
-      for (const l of c.living) c.ask(l.id)
+      for (const l of c.liveNodes) c.submit(l.id)
       await c.run(50)
       if (i === 20 && c.leader !== null) {
         const { id } = c.leader
@@ -114,7 +114,7 @@ test('with lost, duplicated and reordered frames, each change is resolved once a
     }
     c.loss = 0
     await c.run(8000)
-    c.agree()
+    c.assertConsistent()
     const { waiting } = c.outcomes()
     assert.equal(waiting, undefined, `seed ${seed}: ${JSON.stringify(c.outcomes())}`)
   }
@@ -126,44 +126,44 @@ test('a partitioned leader stops serving before another leader is elected', asyn
     await waitForLeases(c)
     const old = c.leader!
     const others = FIVE.filter((id) => id !== old.id)
-    c.part([old.id], others)
+    c.partition([old.id], others)
     const cutMs = c.nowMs
     let endedMs = 0
     const taken = await c.until(() => {
-      if (endedMs === 0 && !old.member.mayAnswer(old.now)) endedMs = c.nowMs
-      return others.some((id) => c.lives.get(id)!.member.replica.leads)
+      if (endedMs === 0 && !old.member.canServeReads(old.now)) endedMs = c.nowMs
+      return others.some((id) => c.nodes.get(id)!.member.replica.isLeader)
     }, 10_000)
     assert.ok(taken)
     assert.ok(endedMs > 0 && endedMs < c.nowMs, 'the lease of the old leader ended first')
     assert.ok(endedMs - cutMs < 1900)
     // The old leader's clients wait, while the other members' clients are served.
-    const there = c.ask(old.id)
-    const here = c.ask(others[0]!)
+    const there = c.submit(old.id)
+    const here = c.submit(others[0]!)
     await c.run(1000)
-    assert.equal(c.asked.get(there)!.outcome, null)
-    assert.equal(c.asked.get(here)!.outcome, 'applied')
-    c.part([old.id], others, false)
+    assert.equal(c.requests.get(there)!.outcome, null)
+    assert.equal(c.requests.get(here)!.outcome, 'applied')
+    c.partition([old.id], others, false)
     await c.run(1000)
-    assert.equal(c.asked.get(there)!.outcome, 'applied', 'the change was forwarded to the new leader')
-    c.agree()
+    assert.equal(c.requests.get(there)!.outcome, 'applied', 'the change was forwarded to the new leader')
+    c.assertConsistent()
   }
 })
 
 test('a partitioned follower stops serving, and its change times out as unknown', async () => {
   const c = await Cluster.of(THREE)
   await waitForLeases(c)
-  c.part([11], [12, 13])
-  const value = c.ask(11)
-  await c.until(() => !c.lives.get(11)!.member.mayAnswer(c.lives.get(11)!.now), 5000)
+  c.partition([11], [12, 13])
+  const value = c.submit(11)
+  await c.until(() => !c.nodes.get(11)!.member.canServeReads(c.nodes.get(11)!.now), 5000)
   const endedMs = c.nowMs
   assert.ok(endedMs < 3000)
   await c.run(5000)
-  assert.equal(c.asked.get(value)!.outcome, 'unknown')
-  const { askedMs, answeredMs } = c.asked.get(value)!
-  assert.ok(answeredMs - askedMs <= 3600, `${answeredMs - askedMs}`)
-  c.part([11], [12, 13], false)
+  assert.equal(c.requests.get(value)!.outcome, 'unknown')
+  const { requestedMs, respondedMs } = c.requests.get(value)!
+  assert.ok(respondedMs - requestedMs <= 3600, `${respondedMs - requestedMs}`)
+  c.partition([11], [12, 13], false)
   await c.run(3000)
-  c.agree()
+  c.assertConsistent()
 })
 
 test('a one-way partition or a paused leader never causes two leases, and the cluster recovers', async () => {
@@ -176,15 +176,15 @@ test('a one-way partition or a paused leader never causes two leases, and the cl
       c.onFrame = (f) => f.from !== old.id
     } else old.paused = true
     assert.ok(await c.until(() => c.leader !== null && c.leader !== old, 10_000))
-    c.ask(c.leader!.id)
+    c.submit(c.leader!.id)
     await c.run(500)
     old.paused = false
     c.onFrame = () => true
     await c.run(3000)
-    c.ask(old.id)
+    c.submit(old.id)
     await c.run(500)
     assert.deepEqual(c.outcomes(), { applied: 2 })
-    c.agree()
+    c.assertConsistent()
   }
 })
 
@@ -195,20 +195,20 @@ test('a restarted voter neither votes nor campaigns for one election timeout', a
   // 12 is cut off from the leader and campaigns repeatedly with an up-to-date log. 11 still hears the leader,
   // so it does not vote for 12.
   await c.run(500)
-  old.member.leading.holding = true
-  c.part([old.id], [12])
+  old.member.leading.pausedForTransfer = true
+  c.partition([old.id], [12])
   await c.run(4000)
   assert.equal(c.leader, old)
   // Now 11 restarts and is cut off from the leader too. It must still withhold its vote, because the leader's
   // lease depends on it.
-  c.part([old.id], [11])
+  c.partition([old.id], [11])
   c.kill(11)
   await c.restart(11)
   const cutMs = c.nowMs
-  assert.ok(old.member.mayAnswer(old.now))
-  assert.ok(await c.until(() => [11, 12].some((id) => c.lives.get(id)!.member.replica.leads), 10_000))
+  assert.ok(old.member.canServeReads(old.now))
+  assert.ok(await c.until(() => [11, 12].some((id) => c.nodes.get(id)!.member.replica.isLeader), 10_000))
   assert.ok(c.nowMs - cutMs >= 2000, `${c.nowMs - cutMs}`)
-  assert.ok(c.lives.get(11)!.member.unheard > 0)
+  assert.ok(c.nodes.get(11)!.member.ignoredVoteRequests > 0)
 })
 
 test('a requested leadership transfer loses and rejects nothing, and delays changes by less than 50 ms', async () => {
@@ -218,15 +218,15 @@ test('a requested leadership transfer loses and rejects nothing, and delays chan
     await traffic(c, 10)
     const moved = c.leader!.member.transfer(11, c.leader!.now)
     let done: string | null = null
-    void moved.then((why) => (done = why))
+    void moved.then((reason) => (done = reason))
     await traffic(c, 30)
     await c.run(100)
     assert.equal(done, '')
     assert.equal(c.leader!.id, 11)
-    assert.deepEqual(c.outcomes(), { applied: c.asked.size })
-    const worst = Math.max(...[...c.asked.values()].map((a) => a.answeredMs - a.askedMs))
+    assert.deepEqual(c.outcomes(), { applied: c.requests.size })
+    const worst = Math.max(...[...c.requests.values()].map((a) => a.respondedMs - a.requestedMs))
     assert.ok(worst < 50, `${worst} ms`)
-    c.agree()
+    c.assertConsistent()
   }
 })
 
@@ -237,17 +237,17 @@ test('a failed leadership transfer reports the reason, and the leader continues'
   const unknown = leader.member.transfer(99, leader.now)
   await c.run(10)
   assert.match(await unknown, /not a voter/)
-  c.part([11], [12, 13])
-  c.ask(13)
+  c.partition([11], [12, 13])
+  c.submit(13)
   await c.run(20)
   const behind = leader.member.transfer(11, leader.now)
-  const waits = c.ask(13)
+  const waits = c.submit(13)
   await c.run(1000)
-  assert.equal(c.asked.get(waits)!.outcome, null)
+  assert.equal(c.requests.get(waits)!.outcome, null)
   await c.run(1500)
   assert.match(await behind, /behind and did not catch up|is not responding/)
-  assert.equal(c.asked.get(waits)!.outcome, 'applied', 'the cluster still commits changes')
-  assert.equal(await c.lives.get(12)!.member.transfer(0, 0), 'this member is not the leader')
+  assert.equal(c.requests.get(waits)!.outcome, 'applied', 'the cluster still commits changes')
+  assert.equal(await c.nodes.get(12)!.member.transfer(0, 0), 'this member is not the leader')
 })
 
 test('a requested transfer overrides the leadership preference until the membership changes', async () => {
@@ -256,7 +256,7 @@ test('a requested transfer overrides the leadership preference until the members
   const c = await Cluster.of(THREE, {
     options: {
       preferHighest: true,
-      staysPut: () => c.leader?.id === asked.to && c.leader.member.term > asked.term,
+      leadsByRequest: () => c.leader?.id === asked.to && c.leader.member.term > asked.term,
     },
   })
   await waitForLeases(c)
@@ -310,7 +310,7 @@ test("if the transfer target dies, another member takes over because this term's
   assert.equal(c.leader!.id, 11)
   await traffic(c, 3)
   await c.run(500)
-  c.agree()
+  c.assertConsistent()
 })
 
 test("a leader with a failing disk transfers leadership at once and reports its clients' outcomes", async () => {
@@ -319,95 +319,95 @@ test("a leader with a failing disk transfers leadership at once and reports its 
   await traffic(c, 5)
   const old = c.leader!
   old.disk.fault = 'full'
-  const there = c.ask(old.id)
+  const there = c.submit(old.id)
   const failedMs = c.nowMs
   await c.until(() => c.leader !== null && c.leader !== old, 10_000)
   assert.ok(c.nowMs - failedMs < 500, `${c.nowMs - failedMs}`)
-  const refused = c.ask(old.id)
-  const here = c.ask(c.leader!.id)
+  const refused = c.submit(old.id)
+  const here = c.submit(c.leader!.id)
   await c.run(300)
-  assert.ok(['unknown', 'refused'].includes(c.asked.get(there)!.outcome!), 'the change that was in flight')
-  assert.equal(c.asked.get(refused)!.outcome, 'refused')
-  assert.equal(c.asked.get(here)!.outcome, 'applied')
+  assert.ok(['unknown', 'refused'].includes(c.requests.get(there)!.outcome!), 'the change that was in flight')
+  assert.equal(c.requests.get(refused)!.outcome, 'refused')
+  assert.equal(c.requests.get(here)!.outcome, 'applied')
   assert.ok(old.member.events.after(0).some((e) => e.kind === 'disk failed'))
   old.disk.fault = 'none'
   await c.run(1000)
-  const again = c.ask(old.id)
+  const again = c.submit(old.id)
   await c.run(200)
-  assert.equal(c.asked.get(again)!.outcome, 'applied')
-  c.agree()
+  assert.equal(c.requests.get(again)!.outcome, 'applied')
+  c.assertConsistent()
 })
 
 test('if a majority cannot write, all members reject changes and keep serving reads until the disks recover', async () => {
   const c = await Cluster.of(THREE)
   await waitForLeases(c)
   await traffic(c, 3)
-  for (const id of [11, 12]) c.lives.get(id)!.disk.fault = 'full'
-  for (const id of THREE) c.ask(id)
+  for (const id of [11, 12]) c.nodes.get(id)!.disk.fault = 'full'
+  for (const id of THREE) c.submit(id)
   await c.run(1000)
-  const asked = THREE.map((id) => c.ask(id))
+  const asked = THREE.map((id) => c.submit(id))
   await c.run(1000)
   assert.deepEqual(
-    asked.map((v) => c.asked.get(v)!.outcome),
+    asked.map((v) => c.requests.get(v)!.outcome),
     ['refused', 'refused', 'refused'],
   )
   assert.ok(c.leader !== null, 'the leader keeps its leadership')
-  assert.ok(c.leader.member.refusing)
+  assert.ok(c.leader.member.rejectingChanges)
   await c.run(10_000)
   assert.ok(c.leader !== null, 'the leader still keeps its leadership')
-  for (const id of [11, 12]) c.lives.get(id)!.disk.fault = 'none'
+  for (const id of [11, 12]) c.nodes.get(id)!.disk.fault = 'none'
   await c.run(3000)
-  const again = THREE.map((id) => c.ask(id))
+  const again = THREE.map((id) => c.submit(id))
   await c.run(300)
   assert.deepEqual(
-    again.map((v) => c.asked.get(v)!.outcome),
+    again.map((v) => c.requests.get(v)!.outcome),
     ['applied', 'applied', 'applied'],
   )
-  c.agree()
+  c.assertConsistent()
 })
 
 test('a rejected change is never applied when rejections are lost or duplicated', async () => {
   for (let seed = 1; seed <= 6; seed++) {
-    const c = await Cluster.of(THREE, { seed, twice: 0.3, delayMs: 20 })
+    const c = await Cluster.of(THREE, { seed, duplication: 0.3, delayMs: 20 })
     await waitForLeases(c)
     // Drop all rejection notices for a while.
     let drop = true
     c.onFrame = (f) => f.kind !== NOTICE || !drop
     const failing = THREE.filter((id) => id !== c.leader!.id)[0]!
-    c.lives.get(failing)!.disk.fault = 'fails'
-    c.lives.get(c.leader!.id)!.member.leading.setRefusing(true)
+    c.nodes.get(failing)!.disk.fault = 'fails'
+    c.nodes.get(c.leader!.id)!.member.leading.setRejectingChanges(true)
     for (let i = 0; i < 20; i++) {
-      for (const id of THREE) c.ask(id)
+      for (const id of THREE) c.submit(id)
       await c.run(100)
       if (i === 10) drop = false
     }
-    c.lives.get(failing)!.disk.fault = 'none'
+    c.nodes.get(failing)!.disk.fault = 'none'
     await c.run(5000)
-    for (const id of THREE) c.ask(id)
+    for (const id of THREE) c.submit(id)
     await c.run(6000)
     assert.equal(c.outcomes().waiting, undefined, JSON.stringify(c.outcomes()))
-    c.agree()
+    c.assertConsistent()
   }
 })
 
 test('with relaxed consistency, a change is acknowledged once, before the commit', async () => {
   const c = await Cluster.of(THREE)
   await waitForLeases(c)
-  for (const l of c.living) l.clients.relaxed = true
-  c.part([13], [11, 12])
-  const value = c.ask(13)
+  for (const l of c.liveNodes) l.clients.relaxed = true
+  c.partition([13], [11, 12])
+  const value = c.submit(13)
   await c.run(10)
-  assert.equal(c.asked.get(value)!.outcome, 'applied')
-  c.part([13], [11, 12], false)
+  assert.equal(c.requests.get(value)!.outcome, 'applied')
+  c.partition([13], [11, 12], false)
   await c.run(500)
-  c.agree()
+  c.assertConsistent()
 })
 
 test('a new member gets a snapshot, serves as a learner, and replaces a voter', async () => {
   const c = await Cluster.of(THREE)
   await waitForLeases(c)
   await traffic(c, 20)
-  const learner = await c.newcomer(20)
+  const learner = await c.addEmptyMember(20)
   const leader = c.leader!
   const context = new Uint8Array()
   const change = (steps: { type: 'add-voter' | 'add-learner' | 'remove'; id: number }[]) =>
@@ -415,10 +415,10 @@ test('a new member gets a snapshot, serves as a learner, and replaces a voter', 
   const added = change([{ type: 'add-learner', id: 20 }])
   await c.run(200)
   assert.equal(await added, 'committed')
-  await c.until(() => learner.member.mayAnswer(learner.now), 5000)
-  const value = c.ask(20)
+  await c.until(() => learner.member.canServeReads(learner.now), 5000)
+  const value = c.submit(20)
   await c.run(100)
-  assert.equal(c.asked.get(value)!.outcome, 'applied', 'a learner forwards changes and serves reads')
+  assert.equal(c.requests.get(value)!.outcome, 'applied', 'a learner forwards changes and serves reads')
   assert.ok(learner.member.events.after(0).some((e) => e.kind === 'snapshot installed'))
   const swapped = change([
     { type: 'add-voter', id: 20 },
@@ -432,24 +432,24 @@ test('a new member gets a snapshot, serves as a learner, and replaces a voter', 
   await traffic(c, 5)
   await c.run(500)
   assert.equal(c.outcomes().waiting, undefined)
-  c.agree()
+  c.assertConsistent()
 })
 
 test('a follower behind the compacted log gets a snapshot and resolves its own batches from it', async () => {
   const c = await Cluster.of(THREE, { options: { snapshotLogBytes: 4000 } })
   await waitForLeases(c)
-  const value = c.ask(11)
+  const value = c.submit(11)
   await c.run(3.2)
-  c.part([11], [12, 13])
+  c.partition([11], [12, 13])
   for (let i = 0; i < 60; i++) {
-    for (const id of [12, 13]) for (let k = 0; k < 10; k++) c.ask(id)
+    for (const id of [12, 13]) for (let k = 0; k < 10; k++) c.submit(id)
     await c.run(20)
   }
-  c.part([11], [12, 13], false)
+  c.partition([11], [12, 13], false)
   await c.run(6000)
-  const node = c.lives.get(11)!
+  const node = c.nodes.get(11)!
   assert.ok(node.member.events.after(0).some((e) => e.kind === 'snapshot installed'))
-  assert.equal(c.asked.get(value)!.outcome, 'applied')
-  assert.ok(node.member.mayAnswer(node.now))
-  c.agree()
+  assert.equal(c.requests.get(value)!.outcome, 'applied')
+  assert.ok(node.member.canServeReads(node.now))
+  c.assertConsistent()
 })

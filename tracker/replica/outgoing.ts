@@ -9,61 +9,61 @@ import { raftType } from './transport/frames/echo.ts'
 /** An append without entries is shorter than this, so longer ones need not be parsed. */
 export const EMPTY_APPEND_BYTES = 96
 
-export type OutgoingOptions = {
+export type OutgoingMessagesOptions = {
   readonly send: (to: number, message: Uint8Array) => void
   /** Returns true if `to` may be sent entries now. */
-  readonly admits: (to: number) => boolean
+  readonly canSendEntries: (to: number) => boolean
   /** Handles a MsgSnap. Must copy the bytes before returning. */
   readonly snapshot: (to: number, message: Uint8Array) => void
   /** Called when a vote is granted to `to`. */
-  readonly voted: (to: number) => void
+  readonly onVoteGranted: (to: number) => void
   /** Called before TimeoutNow is sent to `to`, to end this term's lease. */
-  readonly yields: (to: number) => void
+  readonly releaseLease: (to: number) => void
   readonly linger: Pick<Linger, 'ms'>
 }
 
-export class Outgoing {
-  private readonly o: OutgoingOptions
+export class OutgoingMessages {
+  private readonly o: OutgoingMessagesOptions
   private readonly held = new Map<number, Uint8Array>()
   private heldMs = Number.POSITIVE_INFINITY
   private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
   /** Number of commit notifications that were merged into another append. */
-  joined = 0
+  mergedCommitNotifications = 0
 
-  constructor(options: OutgoingOptions) {
+  constructor(options: OutgoingMessagesOptions) {
     this.o = options
   }
 
   /** Sends or delays a message. `message` is a view that is valid only during the call. */
-  post(to: number, message: Uint8Array, nowMs: number): void {
+  send(to: number, message: Uint8Array, nowMs: number): void {
     switch (raftType(message)) {
       case MSG_APP:
         if (message.length < EMPTY_APPEND_BYTES && messageInfo(message)?.entries === 0) {
-          if (this.held.has(to)) this.joined++
+          if (this.held.has(to)) this.mergedCommitNotifications++
           this.held.set(to, Uint8Array.from(message))
           this.heldMs = Math.min(this.heldMs, nowMs + this.o.linger.ms)
           return
         }
         // Dropping the append is safe, because Raft retransmits.
-        if (!this.o.admits(to)) return
+        if (!this.o.canSendEntries(to)) return
         // Every append carries the current commit index, so the delayed one is redundant.
-        if (this.held.delete(to)) this.joined++
+        if (this.held.delete(to)) this.mergedCommitNotifications++
         break
       case MSG_SNAP:
         this.o.snapshot(to, message)
         return
       case MSG_VOTE_RESP:
-        if (messageInfo(message)?.reject === false) this.o.voted(to)
+        if (messageInfo(message)?.reject === false) this.o.onVoteGranted(to)
         break
       case MSG_TIMEOUT_NOW:
         this.lastTimeoutNow = { to, message: Uint8Array.from(message) }
-        this.o.yields(to)
+        this.o.releaseLease(to)
     }
     this.o.send(to, message)
   }
 
   /** Resends the last TimeoutNow, which may have been lost. */
-  askAgain(): void {
+  resendTimeoutNow(): void {
     if (this.lastTimeoutNow !== null) this.o.send(this.lastTimeoutNow.to, this.lastTimeoutNow.message)
   }
 

@@ -6,48 +6,48 @@ import type { Frame } from './transport/frames/frame.ts'
 export type MemberContact = {
   readonly id: number
   /** Time of its last frame, on the local clock. */
-  heardMs: number
+  lastContactMs: number
   /** True if it reports that its disk writes fail. */
-  notReady: boolean
+  diskFailing: boolean
   term: number
 }
 
 export class Peers {
   private readonly byId = new Map<number, MemberContact>()
-  private readonly levels = new Map<number, number>()
+  private readonly maxClusterVersions = new Map<number, number>()
   /** Members from which a snapshot was withheld because their version is too old. */
   private readonly withheld = new Set<number>()
 
   heard(frame: Frame, nowMs: number): void {
-    const { from: id, notReady, level, term } = frame
-    this.levels.set(id, level)
+    const { from: id, diskFailing, maxClusterVersion: clusterVersion, term } = frame
+    this.maxClusterVersions.set(id, clusterVersion)
     const known = this.byId.get(id)
     if (known === undefined) {
-      this.byId.set(id, { id, heardMs: nowMs, notReady, term })
+      this.byId.set(id, { id, lastContactMs: nowMs, diskFailing, term })
       return
     }
-    known.heardMs = nowMs
-    known.notReady = notReady
+    known.lastContactMs = nowMs
+    known.diskFailing = diskFailing
     known.term = term
   }
 
   /** Records the cluster version that a connecting member supports, even if it is then rejected. */
-  speaks(id: number, level: number): void {
-    this.levels.set(id, level)
+  setMaxClusterVersion(id: number, clusterVersion: number): void {
+    this.maxClusterVersions.set(id, clusterVersion)
   }
 
   /** Returns the highest cluster version that a member supports, or 0 if it is unknown. */
-  levelOf(id: number): number {
-    return this.levels.get(id) ?? 0
+  maxClusterVersionOf(id: number): number {
+    return this.maxClusterVersions.get(id) ?? 0
   }
 
   /**
    * Returns true if a member does not support cluster version `level`. It would derive a different table from
    * the same log, so no messages are exchanged with it until it is upgraded.
    */
-  tooOld(id: number, level: number): boolean {
-    const supported = this.levelOf(id)
-    return supported > 0 && supported < level
+  isTooOld(id: number, clusterVersion: number): boolean {
+    const supported = this.maxClusterVersionOf(id)
+    return supported > 0 && supported < clusterVersion
   }
 
   withhold(id: number): void {
@@ -60,9 +60,9 @@ export class Peers {
   }
 
   /** Returns a text such as `silent for 812 ms`, or '' if the member was never heard from. */
-  silence(id: number, nowMs: number): string {
+  describeSilence(id: number, nowMs: number): string {
     const contact = this.of(id)
-    return contact === null ? '' : `silent for ${Math.round(nowMs - contact.heardMs)} ms`
+    return contact === null ? '' : `silent for ${Math.round(nowMs - contact.lastContactMs)} ms`
   }
 
   of(id: number): MemberContact | null {

@@ -3,10 +3,10 @@
 // up and able to write to disk.
 
 import type { Status } from '@skep/raft'
-import type { Timeline } from './events.ts'
+import type { EventLog } from './events.ts'
 import { LeadershipTransfer, successor } from './leadership/transfer.ts'
-import type { ReadyVotes } from './leadership/ready-votes.ts'
-import type { Outgoing } from './outgoing.ts'
+import type { DiskHealth } from './leadership/ready-votes.ts'
+import type { OutgoingMessages } from './outgoing.ts'
 import type { Replica } from './ready-loop/replica.ts'
 
 /** Maximum lag, in entries, of an automatically chosen target. */
@@ -22,18 +22,18 @@ export type LeadershipTransfersOptions = {
   readonly preference: (id: number) => number
   readonly preferHighest: boolean
   /** See MemberOptions. */
-  readonly staysPut: () => boolean
+  readonly leadsByRequest: () => boolean
   readonly replica: Replica
-  readonly votes: ReadyVotes
-  readonly events: Timeline
-  readonly outgoing: Outgoing
+  readonly diskHealth: DiskHealth
+  readonly events: EventLog
+  readonly outgoing: OutgoingMessages
   /** Pauses or resumes new proposals. */
-  readonly hold: (holding: boolean) => void
+  readonly pauseProposals: (holding: boolean) => void
 }
 
 export class LeadershipTransfers {
   private readonly o: LeadershipTransfersOptions
-  private current: { readonly handover: LeadershipTransfer; readonly done: (reason: string) => void } | null =
+  private current: { readonly transfer: LeadershipTransfer; readonly done: (reason: string) => void } | null =
     null
   private timeoutNowSentMs = 0
   private preferenceCheckedMs = Number.POSITIVE_INFINITY
@@ -44,27 +44,27 @@ export class LeadershipTransfers {
   private requestApplies = false
   private leadsByRequest = false
   /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
-  yielded = false
+  timeoutNowSent = false
 
   constructor(options: LeadershipTransfersOptions) {
     this.o = options
   }
 
-  get moving(): boolean {
+  get inProgress(): boolean {
     return this.current !== null
   }
 
   /**
    * Called with the current time when this member becomes leader, and with Infinity when it stops leading.
    */
-  leads(nowMs: number): void {
+  onBecameLeader(nowMs: number): void {
     this.preferenceCheckedMs = nowMs
     this.requestApplies = true
     this.leadsByRequest = false
   }
 
   /** Called after a membership change. An earlier requested transfer no longer overrides the preference. */
-  reconsider(): void {
+  onMembershipChange(): void {
     this.requestApplies = false
     this.leadsByRequest = false
   }
@@ -74,45 +74,45 @@ export class LeadershipTransfers {
    * otherwise with the reason.
    */
   transfer(to: number, nowMs: number): Promise<string> {
-    const { replica, votes, id } = this.o
-    if (!replica.leads) return Promise.resolve('this member is not the leader')
+    const { replica, diskHealth, id } = this.o
+    if (!replica.isLeader) return Promise.resolve('this member is not the leader')
     if (this.current !== null) return Promise.resolve('a leadership transfer is already in progress')
     const target = to === 0 ? this.successor(nowMs) : to
     if (target === 0) return Promise.resolve('no other voter is reachable and up to date')
     if (target === id) return Promise.resolve('')
-    if (!votes.isReady(target, nowMs)) return Promise.resolve(`member ${target} cannot write to its disk`)
+    if (!diskHealth.isReady(target, nowMs)) return Promise.resolve(`member ${target} cannot write to its disk`)
     return this.begin(target, nowMs)
   }
 
   private begin(target: number, nowMs: number): Promise<string> {
     const { replica, events, timeoutMs } = this.o
     const { term } = replica.status
-    const handover = new LeadershipTransfer(target, term, nowMs + timeoutMs)
-    this.o.hold(true)
+    const transfer = new LeadershipTransfer(target, term, nowMs + timeoutMs)
+    this.o.pauseProposals(true)
     events.add(nowMs, 'transfer', term, target)
     return new Promise((done) => {
-      this.current = { handover, done }
+      this.current = { transfer, done }
     })
   }
 
   /** Returns the best transfer target, or 0 if no member is eligible. */
   successor(nowMs: number): number {
-    const { id, replica, votes, preference } = this.o
-    const fit = (other: number): boolean => votes.isReady(other, nowMs)
+    const { id, replica, diskHealth, preference } = this.o
+    const fit = (other: number): boolean => diskHealth.isReady(other, nowMs)
     return successor(id, replica.status.lastIndex, MAX_SUCCESSOR_LAG, replica.progress(), fit, preference)
   }
 
   /** Advances the transfer in progress, or starts an automatic one. `status` is the core's current status. */
-  turn(status: Status, nowMs: number): void {
+  runOnce(status: Status, nowMs: number): void {
     if (this.current === null) {
       this.startAutomaticTransfer(nowMs)
       return
     }
     const { replica, outgoing, events, keepaliveMs } = this.o
-    const { handover, done } = this.current
-    const step = handover.step({
+    const { transfer, done } = this.current
+    const step = transfer.step({
       nowMs,
-      leads: status.role === 'leader',
+      isLeader: status.role === 'leader',
       term: status.term,
       applied: replica.applied,
       lastIndex: status.lastIndex,
@@ -124,24 +124,24 @@ export class LeadershipTransfers {
       this.timeoutNowSentMs = nowMs
     } else if (step.kind === 'wait') {
       // Resend TimeoutNow, because it may be lost and Raft sends it only once.
-      if (!this.yielded || nowMs < this.timeoutNowSentMs + keepaliveMs / 10) return
+      if (!this.timeoutNowSent || nowMs < this.timeoutNowSentMs + keepaliveMs / 10) return
       this.timeoutNowSentMs = nowMs
-      outgoing.askAgain()
+      outgoing.resendTimeoutNow()
     } else {
       this.current = null
-      this.o.hold(false)
-      const reason = step.kind === 'failed' ? step.why : ''
-      if (reason !== '') events.add(nowMs, 'transfer failed', status.term, handover.to, reason)
+      this.o.pauseProposals(false)
+      const reason = step.kind === 'failed' ? step.reason : ''
+      if (reason !== '') events.add(nowMs, 'transfer failed', status.term, transfer.to, reason)
       done(reason)
     }
   }
 
   private startAutomaticTransfer(nowMs: number): void {
     const { replica, preference, preferHighest, id, keepaliveMs } = this.o
-    if (!replica.leads) return
+    if (!replica.isLeader) return
     // Any earlier target has this configuration in its log and is no longer a voter, so it cannot campaign.
-    if (this.yielded && replica.alone) this.yielded = false
-    if (this.yielded) {
+    if (this.timeoutNowSent && replica.isSoleVoter) this.timeoutNowSent = false
+    if (this.timeoutNowSent) {
       // The earlier target may still campaign at any time, so this term can have no lease. The only way
       // forward is another transfer.
       const to = this.successor(nowMs)
@@ -149,7 +149,7 @@ export class LeadershipTransfers {
       return
     }
     if (!preferHighest || nowMs < this.preferenceCheckedMs + PREFERENCE_DELAY_KEEPALIVES * keepaliveMs) return
-    this.leadsByRequest ||= this.requestApplies && this.o.staysPut()
+    this.leadsByRequest ||= this.requestApplies && this.o.leadsByRequest()
     if (this.leadsByRequest) return
     this.preferenceCheckedMs = nowMs
     const to = this.successor(nowMs)

@@ -5,10 +5,10 @@
 
 import type { ConfState, Status } from '@skep/raft'
 import type { Feed } from './batches/feed.ts'
-import type { Forward } from './batches/forward.ts'
-import type { Leading } from './batches/leader.ts'
-import type { Timeline } from './events.ts'
-import type { ReadyVotes } from './leadership/ready-votes.ts'
+import type { BatchForwarder } from './batches/forward.ts'
+import type { LeaderBatcher } from './batches/leader.ts'
+import type { EventLog } from './events.ts'
+import type { DiskHealth } from './leadership/ready-votes.ts'
 import type { MemberTransport } from './member-options.ts'
 import { heartbeat, heartbeatResponse, timeoutNow } from './ready-loop/raft-message.ts'
 
@@ -16,34 +16,34 @@ import { heartbeat, heartbeatResponse, timeoutNow } from './ready-loop/raft-mess
  * Time allowed for a leader's last appends to arrive before it transfers leadership. TimeoutNow uses another
  * connection, and a target that lacks an entry that others have cannot win.
  */
-const ARRIVAL_MS = 20
+const APPEND_ARRIVAL_MS = 20
 
-export type StallOptions<T> = {
+export type DiskStallOptions<T> = {
   readonly id: number
   readonly group: number
-  readonly everyMs: number
+  readonly intervalMs: number
   readonly transport: MemberTransport
   readonly feed: Feed<T>
-  readonly forward: Forward<T>
-  readonly leading: Leading<T>
-  readonly votes: ReadyVotes
-  readonly events: Timeline
+  readonly forward: BatchForwarder<T>
+  readonly leading: LeaderBatcher<T>
+  readonly diskHealth: DiskHealth
+  readonly events: EventLog
   readonly others: () => readonly number[]
   /** Returns the best transfer target, or 0 if there is none. */
-  readonly heir: () => number
+  readonly successor: () => number
   /** Called before TimeoutNow is sent to `to`. */
-  readonly yields: (to: number) => void
+  readonly releaseLease: (to: number) => void
 }
 
-export class Stall<T> {
-  private readonly o: StallOptions<T>
+export class DiskStall<T> {
+  private readonly o: DiskStallOptions<T>
   private lastSentMs = Number.NEGATIVE_INFINITY
   /** Time of the first failed write, or null while the disk works. */
   sinceMs: number | null = null
   /** True if changes are rejected because no majority can write to disk. */
-  refusing = false
+  rejectingChanges = false
 
-  constructor(options: StallOptions<T>) {
+  constructor(options: DiskStallOptions<T>) {
     this.o = options
   }
 
@@ -52,24 +52,24 @@ export class Stall<T> {
   }
 
   /** Updates `refusing` from the members' disk readiness. */
-  judge(confState: ConfState, term: number, nowMs: number): void {
-    const { id, votes, events, leading } = this.o
-    votes.heard(id, this.failing, nowMs)
-    const fails = votes.majorityFails(confState, nowMs)
-    if (fails !== this.refusing) events.add(nowMs, fails ? 'changes rejected' : 'changes accepted', term)
-    if (fails || this.refusing) leading.setRefusing(fails)
-    this.refusing = fails
+  updateRejecting(confState: ConfState, term: number, nowMs: number): void {
+    const { id, diskHealth, events, leading } = this.o
+    diskHealth.record(id, this.failing, nowMs)
+    const fails = diskHealth.isMajorityFailing(confState, nowMs)
+    if (fails !== this.rejectingChanges) events.add(nowMs, fails ? 'changes rejected' : 'changes accepted', term)
+    if (fails || this.rejectingChanges) leading.setRejectingChanges(fails)
+    this.rejectingChanges = fails
   }
 
   /** Rejects waiting changes and notifies the other members. Called periodically until the log recovers. */
-  turn(status: Status, nowMs: number): void {
-    const { feed, forward, everyMs, transport } = this.o
-    feed.refuseWaiting()
+  runOnce(status: Status, nowMs: number): void {
+    const { feed, forward, intervalMs, transport } = this.o
+    feed.rejectWaiting()
     // Report in-flight batches as unknown, because clients cannot wait for the disk to recover.
     forward.abandon(Number.POSITIVE_INFINITY)
-    feed.tell()
-    if (nowMs < this.lastSentMs + everyMs) return
-    if (status.role === 'leader' && nowMs < this.sinceMs! + ARRIVAL_MS) return
+    feed.publishOutcomes()
+    if (nowMs < this.lastSentMs + intervalMs) return
+    if (status.role === 'leader' && nowMs < this.sinceMs! + APPEND_ARRIVAL_MS) return
     this.lastSentMs = nowMs
     this.notifyMembers(status)
     transport.flush()
@@ -92,9 +92,9 @@ export class Stall<T> {
   private notifyMembers({ role, term }: Status): void {
     const { transport, group, id } = this.o
     const leads = role === 'leader'
-    const successor = leads && !this.refusing ? this.o.heir() : 0
+    const successor = leads && !this.rejectingChanges ? this.o.successor() : 0
     if (successor !== 0) {
-      this.o.yields(successor)
+      this.o.releaseLease(successor)
       transport.send(group, successor, timeoutNow(successor, id, term))
     }
     for (const to of this.o.others()) {
@@ -107,7 +107,7 @@ export class Stall<T> {
    * Responds to a heartbeat in place of the core, whose response is blocked. The response promises nothing
    * that must be persisted.
    */
-  answer(leader: number, term: number): void {
+  respondToHeartbeat(leader: number, term: number): void {
     const { transport, group, id } = this.o
     transport.send(group, leader, heartbeatResponse(leader, id, term))
   }

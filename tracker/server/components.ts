@@ -141,7 +141,7 @@ const proxiedWarnings = (config: TrackerConfig, port: number): string[] =>
 export const clusterOptionsOf = (
   config: TrackerConfig,
   networkKeys: readonly string[],
-  introducers: readonly string[] | null,
+  seedAddresses: readonly string[] | null,
   pem: Pem | null,
 ): ClusterOptions | null =>
   !hasPeers(config)
@@ -151,12 +151,12 @@ export const clusterOptionsOf = (
         address: replicaAddressOf(config)!,
         host: config.replicaHost,
         join: config.join.length > 0 ? config.join : null,
-        ...{ networkKeys, introducers },
+        ...{ networkKeys, seedAddresses },
         certificates:
           pem === null
             ? null
             : { pem, port: config.replicaTlsPort, required: config.replicaTls === 'required' },
-        promotes: true,
+        autoPromote: true,
       }
 
 /** Returns the host names that the control API accepts in addition to the machine's own. */

@@ -41,33 +41,33 @@ export const drawBootstrapRecord = (random: Random, expires: boolean): Bootstrap
 export const bootstrapRecordAt = (
   { hashKey, ...birth }: BootstrapRecord,
   clusterId: string,
-  level: number,
+  clusterVersion: number,
 ): BootstrapRecord => ({
   ...birth,
   clusterId,
-  level,
-  ...(level < 2 ? {} : { hashKey: hashKey! }),
+  level: clusterVersion,
+  ...(clusterVersion < 2 ? {} : { hashKey: hashKey! }),
 })
 
 /** Creates the production bootstrap flow for a simulated node. */
 export const simulatedBootstrap = (
-  place: NodeEnvironment,
+  environment: NodeEnvironment,
   log: LogStore,
-  ask: (address: string, question: Uint8Array) => Promise<Uint8Array>,
+  query: (address: string, question: Uint8Array) => Promise<Uint8Array>,
   pause: (ms: number) => Promise<void>,
 ): Newborn =>
   new Newborn({
     log,
-    name: place.name,
-    address: place.address,
-    initialMembers: place.initialMembers,
-    join: place.join,
+    name: environment.name,
+    address: environment.address,
+    initialMembers: environment.initialMembers,
+    join: environment.join,
     learner: false,
-    ask,
-    randomWord: () => (place.canary === 'repeats-ids' && place.join !== null ? 7 : place.random.word() | 0),
-    level: place.level,
-    birth: (clusterId, level) => place.birth(clusterId, level),
-    refuses: () => null,
+    query,
+    randomWord: () => (environment.canary === 'repeats-ids' && environment.join !== null ? 7 : environment.random.word() | 0),
+    maxClusterVersion: environment.maxClusterVersion,
+    createBootstrapRecord: (clusterId, clusterVersion) => environment.createBootstrapRecord(clusterId, clusterVersion),
+    checkCompatibility: () => null,
     pause,
-    say: () => {},
+    onStatus: () => {},
   })

@@ -4,8 +4,8 @@
 
 import type { MemberClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { AWAY, COMPLETED, LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
-import { WEB_FROM } from '../swarm/peers/socket-owners.ts'
+import { CLOSE_ALL_SOCKETS, COMPLETED, LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
+import { WEBSOCKET_MIN_VERSION } from '../swarm/peers/socket-owners.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { webRecord } from '../swarm/queries/web-announce.ts'
 import { producerBuffers } from '../threads/producer.ts'
@@ -40,11 +40,11 @@ export class Browsers {
   private tick(): void {
     const { ring, random } = this
     const { clock, store, control } = this.parts
-    const canSubmit = store.level >= WEB_FROM && control.mayAnswer(clock.now())
+    const canSubmit = store.clusterVersion >= WEBSOCKET_MIN_VERSION && control.canServeReads(clock.now())
     for (let n = canSubmit ? random.below(MAX_CHANGES_PER_TICK) : 0; n > 0; n--) {
       const record = ring.words.subarray(ring.at(ring.tail), ring.at(ring.tail) + RECORD_WORDS)
       record.fill(0)
-      if (random.chance(0.02)) record[0] = AWAY
+      if (random.chance(0.02)) record[0] = CLOSE_ALL_SOCKETS
       else {
         const flags = (random.chance(0.5) ? SEEDER : 0) | (random.chance(0.2) ? COMPLETED : 0)
         const leaves = random.chance(0.3)

@@ -21,7 +21,7 @@ const EXPECTED: Record<
     run?: { ticks?: number; members?: number; from?: number },
   ]
 > = {
-  'answers-before-commit': [/its change is not in the history/],
+  'acks-before-commit': [/its change is not in the history/],
   'lease-not-checked': [/in term \d+, after a response in term \d+|stale/, ['isolateLeader'], { ticks: 300 }],
   'follower-needs-no-lease': [/as follower: stale/],
   'sends-old-changes': [/a stale proposal overwrites a newer change/],
@@ -32,16 +32,16 @@ const EXPECTED: Record<
     /applied entry \d+, expected|stale, an earlier response reflected entry/,
     ['kill', 'isolate'],
   ],
-  'snapshot-moves': [/tables differ|is not in the reference model|is missing|counted/],
+  'snapshot-not-isolated': [/tables differ|is not in the reference model|is missing|counted/],
   'votes-after-restart': [/after a response in term|stale|two leaders/, ['ambush']],
   'forgets-votes': [/has two leaders/, ['twice']],
   'skips-entries': [/counted \d+ seeders|is missing|is not in the reference model/],
   'sends-no-snapshots': [/no progress/, ['isolate', 'members']],
   // 'no progress' occurs if the leader never resends entries that it considers replicated.
-  'welcomes-copies': [/older copy of its disk|copy of m\d|runs from a copied disk|no progress/, ['rollBack']],
-  'follows-copies': [/at the address of a copy/, ['double'], { members: 5, from: 41 }],
-  'turns-members-away': [/was notified of its removal but is still a member/],
-  'believes-its-table': [/lost update/],
+  'admits-copies': [/older copy of its disk|copy of m\d|runs from a copied disk|no progress/, ['rollBack']],
+  'records-copy-address': [/at the address of a copy/, ['double'], { members: 5, from: 41 }],
+  'rejects-members': [/was notified of its removal but is still a member/],
+  'skips-event-commit': [/lost update/],
 }
 
 for (const canary of Object.keys(CANARIES) as Canary[])

@@ -7,7 +7,7 @@ import { runSeed } from './runner/run.ts'
 
 const MAX_SEEDS = 100
 const EXPECTED: Partial<Record<Canary, RegExp>> = {
-  'answers-before-commit': /its change is not in the history/,
+  'acks-before-commit': /its change is not in the history/,
   'keeps-incarnation': /share incarnation/,
   'sends-old-changes': /a stale proposal overwrites a newer change/,
 }

@@ -4,7 +4,7 @@
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
 import type { LogBatch, LogStore } from '../replica/log/log.ts'
-import type { Machine } from '../replica/ready-loop/state-machine.ts'
+import type { StateMachine } from '../replica/ready-loop/state-machine.ts'
 import type { Rejection } from '../replica/transport/frames/frame-body.ts'
 import { Announcer, CHANGE, NONE } from '../swarm/queries/announce.ts'
 import { COMPLETED, KIND_MASK, LEAVE, PUT, SEEDER, STARTED, WORD_HASH } from '../swarm/table/change.ts'
@@ -48,15 +48,15 @@ export const canaryLog = (canary: Canary | null, log: LogStore): LogStore => {
 
 /** welcomes-copies: incarnations that should be rejected are admitted. */
 export const canaryIncarnation = (canary: Canary | null, rejection: Rejection | null): Rejection | null =>
-  canary === 'welcomes-copies' ? null : rejection
+  canary === 'admits-copies' ? null : rejection
 
 /** Intervals, in entries, at which entries are swapped or skipped. */
 const SWAPPED = 12
 const SKIPPED = 50
 
-export const canaryMachine = (canary: Canary | null, store: Store, machine: Machine): Machine => {
+export const canaryMachine = (canary: Canary | null, store: Store, machine: StateMachine): StateMachine => {
   if (canary === 'skips-entries') return skipping(machine)
-  if (canary !== 'snapshot-moves') return machine
+  if (canary !== 'snapshot-not-isolated') return machine
   return {
     apply: (index, term, data) => machine.apply(index, term, data),
     applied: (index) => machine.applied(index),
@@ -70,11 +70,11 @@ export const canaryMachine = (canary: Canary | null, store: Store, machine: Mach
 }
 
 /** apply-out-of-order: wraps both the state machine and its observer. */
-export const canaryOrder = (canary: Canary | null, machine: Machine): Machine =>
+export const canaryOrder = (canary: Canary | null, machine: StateMachine): StateMachine =>
   canary === 'apply-out-of-order' ? swapping(machine) : machine
 
 /** Skips the same entries on all members, so that their tables are equal but wrong. */
-const skipping = (machine: Machine): Machine => ({
+const skipping = (machine: StateMachine): StateMachine => ({
   apply: (index, term, data) => {
     if (index % SKIPPED !== 0) machine.apply(index, term, data)
   },
@@ -84,7 +84,7 @@ const skipping = (machine: Machine): Machine => ({
 })
 
 /** Delays an entry until the next one of the same Ready has been applied. */
-const swapping = (machine: Machine): Machine => {
+const swapping = (machine: StateMachine): StateMachine => {
   let held: { index: number; term: number; data: Uint8Array } | null = null
   const release = (): void => {
     if (held !== null) machine.apply(held.index, held.term, held.data)
@@ -133,12 +133,12 @@ const REJECTION_RATE = 0.001
 
 /** turns-members-away: randomly tells a member that it was removed. */
 export const canaryRejection = (canary: Canary | null, random: Random): Rejection | null =>
-  canary === 'turns-members-away' && random.chance(REJECTION_RATE)
-    ? { code: 'removed member', sentence: 'injected by a canary' }
+  canary === 'rejects-members' && random.chance(REJECTION_RATE)
+    ? { code: 'removed member', message: 'injected by a canary' }
     : null
 
 export const canaryAnnouncer = (canary: Canary | null, store: Store, seed: number): Announcer =>
-  canary === 'believes-its-table' ? new TableTrustingAnnouncer(store, seed) : new Announcer(store, seed)
+  canary === 'skips-event-commit' ? new TableTrustingAnnouncer(store, seed) : new Announcer(store, seed)
 
 /**
  * believes-its-table: skips changes that look redundant in the local table, which is wrong on a lagging

@@ -7,9 +7,9 @@ import { LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
 import { digest, usedBytes } from '../swarm/snapshot/snapshot.ts'
 import { BUFFER_NAMES, type Store } from '../swarm/table/store.ts'
 import type { ChangeRing } from '../threads/ring.ts'
-import { type Change, decode, peerName, type Recorded, ReferenceModel, type Section } from './history.ts'
+import { type Change, decode, peerName, type HistoryEntry, ReferenceModel, type Section } from './history.ts'
 import type { ByteTotals } from './passkeys.ts'
-import type { Witness } from './host.ts'
+import type { MemberObserver } from './host.ts'
 import type { Trace } from './env/trace.ts'
 import { ROLES } from './env/trace.ts'
 
@@ -24,11 +24,11 @@ export type Operation = {
   readonly leave: boolean
   readonly seeder: boolean
   /** True if it is part of a flood, so that it need not be stored. */
-  readonly floods?: boolean
+  readonly isFlood?: boolean
   /** Simulation time at which it was first sent. */
-  readonly askedMs: number
+  readonly requestedMs: number
   /** Simulation time of its first response, or Infinity if there is none yet. */
-  answeredMs: number
+  respondedMs: number
   /** Indexes of the entries that contain it. There can be several if it was sent to several members. */
   readonly records: number[]
 }
@@ -36,15 +36,15 @@ export type Operation = {
 type MemberState = {
   /** Raft member ID, or 0 if it is not known yet. */
   id: number
-  twin: ReferenceModel
+  model: ReferenceModel
   /** Number of history entries that it has applied. */
   applied: number
-  life: number
+  startCount: number
   store: Store | null
   /** Submitted operations, by their sequence number in this incarnation's ring. */
-  parked: Map<number, Operation>
+  pendingCommits: Map<number, Operation>
 }
-type IncarnationRef = { readonly number: number; readonly life: number }
+type IncarnationRef = { readonly number: number; readonly startCount: number }
 
 /** Tables are compared and recounted at each index that is a multiple of this. */
 const COMPARE_EVERY = 32
@@ -59,32 +59,32 @@ export type CheckerOptions = {
    */
   readonly expires: boolean
   /** Minimum lifetime of a stored peer, in cluster time. */
-  readonly lifeMs: number
+  readonly peerLifetimeMs: number
   /** Maximum staleness of a follower's response, in simulation time. */
-  readonly staleMs: number
+  readonly maxStalenessMs: number
   readonly now: () => number
   readonly trace: Trace
 }
 
 export class Checkers {
   violation: string | null = null
-  answers = 0
+  responses = 0
   /** Number of flood announces that got a response but were not stored. */
-  held = 0
+  rateLimited = 0
   /** Number of committed changes. */
   changes = 0
   private readonly o: CheckerOptions
   private readonly memberStates: MemberState[] = []
-  private readonly history = new Map<number, Recorded>()
+  private readonly history = new Map<number, HistoryEntry>()
   private readonly order: number[] = []
-  private readonly whole = new ReferenceModel()
+  private readonly globalModel = new ReferenceModel()
   private readonly digests = new Map<number, number>()
   /** Removed members, with the index of the entry that removed them. */
   private readonly removed: { id: number; index: number }[] = []
   private readonly leaders = new Map<number, number>()
   /** The highest index that any response has reflected, recorded each time it rises. */
-  private readonly shown: { ms: number; index: number }[] = [{ ms: Number.NEGATIVE_INFINITY, index: 0 }]
-  private answeredTerm = 0
+  private readonly reflected: { ms: number; index: number }[] = [{ ms: Number.NEGATIVE_INFINITY, index: 0 }]
+  private highestResponseTerm = 0
   private readonly operations = new Map<number, Operation>()
   /** Acknowledged announces by swarm and peer, in the order of their first responses. */
   private readonly acknowledged = new Map<string, Operation[]>()
@@ -100,11 +100,11 @@ export class Checkers {
   private memberState(number: number): MemberState {
     return (this.memberStates[number - 1] ??= {
       id: 0,
-      twin: new ReferenceModel(),
+      model: new ReferenceModel(),
       applied: 0,
-      life: 0,
+      startCount: 0,
       store: null,
-      parked: new Map(),
+      pendingCommits: new Map(),
     })
   }
 
@@ -133,17 +133,17 @@ export class Checkers {
     return this.memberState(number).applied
   }
 
-  witness(number: number, life: number, store: Store): Witness {
+  observer(number: number, startCount: number, store: Store): MemberObserver {
     const memberState = this.memberState(number)
-    Object.assign(memberState, { life, store, parked: new Map(), twin: new ReferenceModel(), applied: 0 })
-    const mine = () => memberState.life === life
+    Object.assign(memberState, { startCount, store, pendingCommits: new Map(), model: new ReferenceModel(), applied: 0 })
+    const mine = () => memberState.startCount === startCount
     return {
       restored: (index) => mine() && this.restored(memberState, index),
-      incarnation: (incarnation) => this.incarnation(number, life, incarnation),
+      incarnation: (incarnation) => this.incarnation(number, startCount, incarnation),
       applied: (index, term, data) => mine() && this.applied(number, memberState, index, term, data),
-      forgot: (id, index) => mine() && this.forgot(memberState, id, index),
+      onMemberRemoved: (id, index) => mine() && this.onMemberRemoved(memberState, id, index),
       role: (role, term, leader) => this.role(number, role, term, leader),
-      dismissed: () => {
+      onRemovalNotice: () => {
         if (!this.wasRemoved(memberState.id))
           this.fail(`m${number} was notified of its removal but is still a member`)
       },
@@ -154,10 +154,10 @@ export class Checkers {
    * Returns the observer for a process that runs from a copied disk. It checks only that the copy never
    * leads.
    */
-  copyWitness(number: number): Witness {
+  copyObserver(number: number): MemberObserver {
     const nothing = (): void => {}
     return {
-      ...{ restored: nothing, incarnation: nothing, applied: nothing, forgot: nothing, dismissed: nothing },
+      ...{ restored: nothing, incarnation: nothing, applied: nothing, onMemberRemoved: nothing, onRemovalNotice: nothing },
       role: (role) => {
         if (role === 'leader') this.fail(`m${number} runs from a copied disk and became the leader`)
       },
@@ -169,31 +169,31 @@ export class Checkers {
   }
 
   private restored(memberState: MemberState, index: number): void {
-    memberState.twin = new ReferenceModel()
+    memberState.model = new ReferenceModel()
     memberState.applied = 0
     const gone = this.removed.filter((r) => r.index <= index)
     for (const at of this.order) {
       if (at > index) break
-      while (gone[0] !== undefined && gone[0].index < at) memberState.twin.forget(gone.shift()!.id)
-      memberState.twin.apply(this.history.get(at)!)
+      while (gone[0] !== undefined && gone[0].index < at) memberState.model.forget(gone.shift()!.id)
+      memberState.model.apply(this.history.get(at)!)
       memberState.applied++
     }
-    for (const { id } of gone) memberState.twin.forget(id)
+    for (const { id } of gone) memberState.model.forget(id)
   }
 
-  private forgot(memberState: MemberState, id: number, index: number): void {
-    memberState.twin.forget(id)
+  private onMemberRemoved(memberState: MemberState, id: number, index: number): void {
+    memberState.model.forget(id)
     if (this.removed.some((r) => r.index === index && r.id === id)) return
     this.removed.push({ id, index })
-    this.whole.forget(id)
+    this.globalModel.forget(id)
   }
 
-  private incarnation(number: number, life: number, incarnation: number): void {
+  private incarnation(number: number, startCount: number, incarnation: number): void {
     const key = `${this.memberState(number).id} ${incarnation}`
     const other = this.incarnations.get(key)
-    if (other !== undefined && other.life !== life)
-      this.fail(`m${number}: starts ${other.life} and ${life} share incarnation ${incarnation}`)
-    this.incarnations.set(key, { number, life })
+    if (other !== undefined && other.startCount !== startCount)
+      this.fail(`m${number}: starts ${other.startCount} and ${startCount} share incarnation ${incarnation}`)
+    this.incarnations.set(key, { number, startCount })
   }
 
   private role(number: number, role: string, term: number, leader: number): void {
@@ -218,7 +218,7 @@ export class Checkers {
       entry = decode(index, term, data)
       this.history.set(index, entry)
       this.order.push(index)
-      this.whole.apply(entry, (section, change) => this.heard(entry!, section, change))
+      this.globalModel.apply(entry, (section, change) => this.checkCommitted(entry!, section, change))
     } else if (entry === undefined || next !== index) {
       this.fail(`m${number} applied entry ${index}, expected ${next === undefined ? 'a new entry' : `entry ${next}`}`)
       return
@@ -230,36 +230,36 @@ export class Checkers {
         )
     }
     memberState.applied++
-    memberState.twin.apply(entry)
+    memberState.model.apply(entry)
     this.o.trace.note(number, 'apply', index, term, entry.crc)
     if (index % COMPARE_EVERY === 0) this.compare(number, memberState, index)
   }
 
   /** Checks a change that has been committed. */
-  private heard(entry: Recorded, section: Section, change: Change): void {
+  private checkCommitted(entry: HistoryEntry, section: Section, change: Change): void {
     this.changes++
     const { sequence } = change
-    const life = this.incarnations.get(`${section.member} ${section.incarnation}`)
-    if (life === undefined) {
+    const startCount = this.incarnations.get(`${section.member} ${section.incarnation}`)
+    if (startCount === undefined) {
       this.fail(`entry ${entry.index} contains a batch of an unknown incarnation`)
       return
     }
-    const name = `${life.number} ${life.life}`
+    const name = `${startCount.number} ${startCount.startCount}`
     const last = this.lastSequence.get(name) ?? -1
     if (sequence <= last)
       this.fail(
-        `entry ${entry.index}: change ${sequence} of m${life.number} comes after its change ${last}: ` +
+        `entry ${entry.index}: change ${sequence} of m${startCount.number} comes after its change ${last}: ` +
           'a stale proposal overwrites a newer change',
       )
     this.lastSequence.set(name, sequence)
     const operation =
-      this.memberState(life.number).life === life.life ? this.operationOf(life, sequence) : null
+      this.memberState(startCount.number).startCount === startCount.startCount ? this.operationOf(startCount, sequence) : null
     if (operation === undefined) this.fail(`entry ${entry.index} contains change ${sequence}, which no client requested`)
     operation?.records.push(entry.index)
   }
 
-  private operationOf(life: IncarnationRef, sequence: number): Operation | undefined {
-    return this.memberState(life.number).parked.get(sequence)
+  private operationOf(startCount: IncarnationRef, sequence: number): Operation | undefined {
+    return this.memberState(startCount.number).pendingCommits.get(sequence)
   }
 
   /** Checks that the table matches other members' at this index and agrees with the reference model. */
@@ -281,40 +281,40 @@ export class Checkers {
       words[0] = PUT | SEEDER | (1 << 16)
       words[1] = 0x01010101
       words.set(swarm, 5)
-      announcer.answer(words, 0, MAX_PEERS, 3, peers, 0)
-      const there = [...names4(peers, 0, announcer.count4), ...names6(peers, announcer.count4 * 3, announcer)]
+      announcer.buildResponse(words, 0, MAX_PEERS, 3, peers, 0)
+      const listed = [...names4(peers, 0, announcer.count4), ...names6(peers, announcer.count4 * 3, announcer)]
       const counts = { seeders: announcer.seeders, leechers: announcer.leechers }
-      const mismatch = this.differs(memberState.twin, swarm[0]!, there, counts, null)
-      if (mismatch !== null) this.fail(`m${number} at entry ${memberState.twin.index}: ${mismatch}`)
+      const mismatch = this.findMismatch(memberState.model, swarm[0]!, listed, counts, null)
+      if (mismatch !== null) this.fail(`m${number} at entry ${memberState.model.index}: ${mismatch}`)
     }
-    const mismatch = this.o.expires ? null : memberState.twin.account.fault(memberState.store!)
-    if (mismatch !== null) this.fail(`m${number} at entry ${memberState.twin.index}: ${mismatch}`)
+    const mismatch = this.o.expires ? null : memberState.model.account.findMismatch(memberState.store!)
+    if (mismatch !== null) this.fail(`m${number} at entry ${memberState.model.index}: ${mismatch}`)
   }
 
   /**
    * Compares a swarm's peers and counts with the reference model. Returns the difference, or null if they
    * agree.
    */
-  private differs(
-    twin: ReferenceModel,
+  private findMismatch(
+    model: ReferenceModel,
     swarm: number,
-    there: readonly string[] | null,
+    listed: readonly string[] | null,
     counts: { seeders: number; leechers: number },
     requester: Operation | null,
   ): string | null {
-    const wanted = twin.model.swarms.get(String(swarm))?.peers ?? new Map<string, { v6: boolean }>()
-    if (there !== null) {
-      const set = new Set(there)
-      if (set.size !== there.length) return 'a peer is listed twice'
-      for (const peer of there) if (!wanted.has(peer)) return `${peer} is listed but is not in the reference model`
+    const wanted = model.model.swarms.get(String(swarm))?.peers ?? new Map<string, { v6: boolean }>()
+    if (listed !== null) {
+      const set = new Set(listed)
+      if (set.size !== listed.length) return 'a peer is listed twice'
+      for (const peer of listed) if (!wanted.has(peer)) return `${peer} is listed but is not in the reference model`
       for (const [peer, { v6 }] of wanted) {
         if (set.has(peer) || peer === requester?.peer || (requester !== null && requester.v6 !== v6)) continue
-        const last = twin.last.get(`${swarm} ${peer}`)!
-        if (!this.o.expires || twin.timeMs - last.timeMs < this.o.lifeMs) return `${peer} is missing`
+        const last = model.last.get(`${swarm} ${peer}`)!
+        if (!this.o.expires || model.timeMs - last.timeMs < this.o.peerLifetimeMs) return `${peer} is missing`
       }
     }
     if (this.o.expires) return null
-    const real = twin.model.counts(String(swarm))
+    const real = model.model.counts(String(swarm))
     if (counts.seeders === real.seeders && counts.leechers === real.leechers) return null
     return (
       `counted ${counts.seeders} seeders and ${counts.leechers} leechers, ` +
@@ -323,8 +323,8 @@ export class Checkers {
   }
 
   /** Registers a new client operation. */
-  asks(operation: Omit<Operation, 'askedMs' | 'answeredMs' | 'records'>): Operation {
-    const whole = { ...operation, askedMs: this.o.now(), answeredMs: Number.POSITIVE_INFINITY, records: [] }
+  registerRequest(operation: Omit<Operation, 'requestedMs' | 'respondedMs' | 'records'>): Operation {
+    const whole = { ...operation, requestedMs: this.o.now(), respondedMs: Number.POSITIVE_INFINITY, records: [] }
     this.operations.set(whole.transaction, whole)
     return whole
   }
@@ -333,7 +333,7 @@ export class Checkers {
    * Records the requests that a front end has turned into changes. `transactions` maps ring slots to
    * transaction IDs.
    */
-  parked(
+  pendingCommits(
     number: number,
     ring: ChangeRing,
     transactions: (slot: number) => number,
@@ -352,27 +352,27 @@ export class Checkers {
       const seeder = (ring.words[at]! & SEEDER) !== 0
       if (leave !== operation.leave || (!leave && seeder !== operation.seeder))
         this.fail(`m${number} submitted a change that differs from request #${operation.transaction}`)
-      memberState.parked.set(sequence, operation)
+      memberState.pendingCommits.set(sequence, operation)
     }
   }
 
   /** Returns the highest index that any response had reflected by `ms`. */
-  private shownBy(ms: number): number {
-    let at = this.shown.length - 1
-    while (this.shown[at]!.ms > ms) at--
-    return this.shown[at]!.index
+  private reflectedBy(ms: number): number {
+    let at = this.reflected.length - 1
+    while (this.reflected[at]!.ms > ms) at--
+    return this.reflected[at]!.index
   }
 
-  private shows(index: number): void {
-    const last = this.shown.at(-1)!
+  private recordReflected(index: number): void {
+    const last = this.reflected.at(-1)!
     if (index <= last.index) return
     const ms = this.o.now()
     if (ms === last.ms) last.index = index
-    else this.shown.push({ ms, index })
+    else this.reflected.push({ ms, index })
   }
 
   /** Checks a response as it leaves a member. `term` is the member's term if it leads, otherwise 0. */
-  answer(number: number, term: number, bytes: Uint8Array): void {
+  checkResponse(number: number, term: number, bytes: Uint8Array): void {
     const b = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     const action = b.readUInt32BE(0)
     if (action !== 1 && action !== 2) return
@@ -381,49 +381,49 @@ export class Checkers {
       this.fail(`m${number} responded to a request that no client sent`)
       return
     }
-    const { twin } = this.memberState(number)
-    const name = `m${number} responded to #${operation.transaction} as of entry ${twin.index}`
-    this.answers++
+    const { model } = this.memberState(number)
+    const name = `m${number} responded to #${operation.transaction} as of entry ${model.index}`
+    this.responses++
     if (term > 0) {
-      if (term < this.answeredTerm)
-        this.fail(`${name} in term ${term}, after a response in term ${this.answeredTerm}`)
-      this.answeredTerm = Math.max(this.answeredTerm, term)
+      if (term < this.highestResponseTerm)
+        this.fail(`${name} in term ${term}, after a response in term ${this.highestResponseTerm}`)
+      this.highestResponseTerm = Math.max(this.highestResponseTerm, term)
     }
     // A leader must reflect everything acknowledged before the request. A follower may lag by one lease.
-    const since = term > 0 ? operation.askedMs : Math.min(operation.askedMs, this.o.now() - this.o.staleMs)
-    if (twin.index < this.shownBy(since))
+    const since = term > 0 ? operation.requestedMs : Math.min(operation.requestedMs, this.o.now() - this.o.maxStalenessMs)
+    if (model.index < this.reflectedBy(since))
       this.fail(
-        `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.shownBy(since)}`,
+        `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.reflectedBy(since)}`,
       )
-    if (action === 1) this.announced(name, twin, operation, b)
-    else this.scraped(name, twin, operation, b)
-    operation.answeredMs = Math.min(operation.answeredMs, this.o.now())
+    if (action === 1) this.checkAnnounce(name, model, operation, b)
+    else this.checkScrape(name, model, operation, b)
+    operation.respondedMs = Math.min(operation.respondedMs, this.o.now())
   }
 
-  private announced(name: string, twin: ReferenceModel, operation: Operation, b: Buffer): void {
+  private checkAnnounce(name: string, model: ReferenceModel, operation: Operation, b: Buffer): void {
     const swarm = operation.swarms[0]!
-    const last = twin.last.get(`${swarm} ${operation.peer}`)
+    const last = model.last.get(`${swarm} ${operation.peer}`)
     // Use the model's state, not the peer's last change: a duplicate of an older request through another
     // member may have reverted it.
-    const peer = twin.model.swarms.get(String(swarm))?.peers.get(operation.peer)
-    const holds = operation.leave
+    const peer = model.model.swarms.get(String(swarm))?.peers.get(operation.peer)
+    const matchesModel = operation.leave
       ? peer === undefined || this.o.expires
       : peer !== undefined && peer.seeder === operation.seeder
-    const heard = operation.records.some((index) => index <= twin.index)
-    if (operation.floods === true) {
-      if (!holds && !heard) this.held++
+    const committed = operation.records.some((index) => index <= model.index)
+    if (operation.isFlood === true) {
+      if (!matchesModel && !committed) this.rateLimited++
       return
     }
-    if (!holds && !heard) this.fail(`${name}: its change is not in the history up to that entry`)
-    if (!heard) this.checkNotOverridden(name, twin, operation)
-    if (operation.answeredMs === Number.POSITIVE_INFINITY) this.recordAcknowledged(operation)
-    if (last !== undefined) this.shows(last.index)
+    if (!matchesModel && !committed) this.fail(`${name}: its change is not in the history up to that entry`)
+    if (!committed) this.checkNotOverridden(name, model, operation)
+    if (operation.respondedMs === Number.POSITIVE_INFINITY) this.recordAcknowledged(operation)
+    if (last !== undefined) this.recordReflected(last.index)
     const counts = { leechers: b.readUInt32BE(12), seeders: b.readUInt32BE(16) }
     const halves = new Uint16Array(b.buffer.slice(b.byteOffset + 20, b.byteOffset + b.length))
     const peers = operation.v6
       ? names6(halves, 0, { count6: (b.length - 20) / 18 })
       : names4(halves, 0, (b.length - 20) / 6)
-    const mismatch = this.differs(twin, swarm, operation.leave ? null : peers, counts, operation)
+    const mismatch = this.findMismatch(model, swarm, operation.leave ? null : peers, counts, operation)
     if (mismatch !== null) this.fail(`${name}: ${mismatch}`)
     if (peers.includes(operation.peer)) this.fail(`${name}: the peer list contains the requesting client`)
   }
@@ -439,27 +439,27 @@ export class Checkers {
    * Checks an announce that was acknowledged without a change of its own. No previously acknowledged change
    * of this peer may be applied later and override it.
    */
-  private checkNotOverridden(name: string, twin: ReferenceModel, operation: Operation): void {
+  private checkNotOverridden(name: string, model: ReferenceModel, operation: Operation): void {
     const before = this.acknowledged
       .get(`${operation.swarms[0]} ${operation.peer}`)
-      ?.findLast(({ answeredMs, records }) => answeredMs < operation.askedMs && records.length > 0)
+      ?.findLast(({ respondedMs, records }) => respondedMs < operation.requestedMs && records.length > 0)
     if (before === undefined) return
     const same = before.leave === operation.leave && (before.leave || before.seeder === operation.seeder)
     const entry = Math.min(...before.records)
-    if (!same && entry > twin.index)
+    if (!same && entry > model.index)
       this.fail(
         `${name}: it was treated as a refresh, but the earlier request #${before.transaction} ` +
           `overwrites it in entry ${entry}: lost update`,
       )
   }
 
-  private scraped(name: string, twin: ReferenceModel, operation: Operation, b: Buffer): void {
+  private checkScrape(name: string, model: ReferenceModel, operation: Operation, b: Buffer): void {
     operation.swarms.forEach((swarm, i) => {
       const at = 8 + 12 * i
       const counts = { seeders: b.readUInt32BE(at), leechers: b.readUInt32BE(at + 8) }
-      const mismatch = this.differs(twin, swarm, null, counts, null)
+      const mismatch = this.findMismatch(model, swarm, null, counts, null)
       if (mismatch !== null) this.fail(`${name}: ${mismatch}`)
-      const completed = twin.model.counts(String(swarm)).completed
+      const completed = model.model.counts(String(swarm)).completed
       if (!this.o.expires && b.readUInt32BE(at + 4) !== completed)
         this.fail(`${name}: counted ${b.readUInt32BE(at + 4)} completed downloads, expected ${completed}`)
     })
@@ -469,8 +469,8 @@ export class Checkers {
    * Final check after healing: these members have the whole history and identical tables. The second argument
    * is the passkey's acknowledged byte counts.
    */
-  final(numbers: readonly number[], acknowledged: ByteTotals): void {
-    const { down, up } = this.whole.account.sums
+  checkFinalState(numbers: readonly number[], acknowledged: ByteTotals): void {
+    const { down, up } = this.globalModel.account.sums
     if (!this.o.expires && (down < acknowledged.down || up < acknowledged.up))
       this.fail(
         `the passkey has ${down} bytes downloaded and ${up} uploaded, but ${acknowledged.down} and ${acknowledged.up} were acknowledged`,

@@ -24,11 +24,11 @@ import { Connections } from './connections.ts'
 import { simulatedLogDisk } from './env/disk.ts'
 import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
 import { SimulatedPasskey } from './passkeys.ts'
-import { type Frame, KEEPALIVE_MS, type Member, MISSED } from './host.ts'
+import { type Frame, KEEPALIVE_MS, type Member, MAX_MISSED_KEEPALIVES } from './host.ts'
 import { Restores } from './restores.ts'
 import type { ClusterOptions, SimulatedNode } from './node.ts'
 import { DISK_FAULTS, Trace } from './env/trace.ts'
-import { drawUpgrade, levelAt } from './upgrade.ts'
+import { drawUpgrade, maxClusterVersionAt } from './upgrade.ts'
 import { Client, clientOfTransaction, type SimulatedClient, type WorkloadWorld } from './workload.ts'
 
 const MAX_PENDING_COMMITS = 64
@@ -49,21 +49,21 @@ export class Cluster {
   readonly connections: Connections
   readonly clients: readonly Client[]
   /** Flood clients by number. Their numbers follow those of the regular clients. */
-  readonly crowds = new Map<number, SimulatedClient>()
+  readonly floodClients = new Map<number, SimulatedClient>()
   readonly infoHashes: readonly Uint8Array[]
   readonly world: WorkloadWorld
-  readonly seats: SimulatedNode[] = []
+  readonly nodes: SimulatedNode[] = []
   readonly restores = new Restores()
   readonly passkeys = new SimulatedPasskey()
   /** True if asynchronous work is pending, which must run before time advances. */
-  stirred = false
+  hasPendingWork = false
   /** If true, upgrade restarts are postponed. */
-  quiet = false
+  postponeUpgrades = false
   private readonly o: ClusterOptions
   private readonly bootstrap: BootstrapRecord
   private readonly initial: readonly { readonly name: string; readonly address: string }[]
   private readonly internet: Network<() => void>
-  private readonly seedsOfMembers: Random
+  private readonly memberSeeds: Random
 
   constructor(options: ClusterOptions) {
     this.o = options
@@ -77,20 +77,20 @@ export class Cluster {
     this.checkers = new Checkers({
       swarms: this.infoHashes.map((hash) => [...new Int32Array(hash.buffer)]),
       expires: options.expires,
-      lifeMs: 2 * this.bootstrap.settings.intervalMaxSeconds * 1000,
+      peerLifetimeMs: 2 * this.bootstrap.settings.intervalMaxSeconds * 1000,
       // The lease duration as measured by the slowest clock.
-      staleMs: leaseMs(KEEPALIVE_TICKS * MISSED, KEEPALIVE_MS / KEEPALIVE_TICKS) * (1 + 1.1 * options.drift),
+      maxStalenessMs: leaseMs(KEEPALIVE_TICKS * MAX_MISSED_KEEPALIVES, KEEPALIVE_MS / KEEPALIVE_TICKS) * (1 + 1.1 * options.drift),
       now: () => clock.now(),
       trace: this.trace,
     })
     this.connections = this.connect(random.fork())
     this.internet = new Network(clock, random.fork(), { deliver: (_from, _to, arrive) => arrive() })
     this.internet.weather = INTERNET
-    this.seedsOfMembers = random.fork()
-    for (const number of numbers) this.addSeat(nameOf(number), false)
+    this.memberSeeds = random.fork()
+    for (const number of numbers) this.addNode(nameOf(number), false)
     this.world = this.makeWorld()
-    const crowd = { ...options, infoHashes: this.infoHashes }
-    this.clients = Array.from({ length: options.clients }, (_, i) => new Client(this.world, crowd, i + 1))
+    const floodClient = { ...options, infoHashes: this.infoHashes }
+    this.clients = Array.from({ length: options.clients }, (_, i) => new Client(this.world, floodClient, i + 1))
   }
 
   private connect(random: Random): Connections {
@@ -98,22 +98,22 @@ export class Cluster {
       clock: this.clock,
       random,
       trace: this.trace,
-      end: (number) => this.seat(number),
+      end: (number) => this.node(number),
       deliver: (from, to, frame, member) => this.arrive(from, to, frame, member),
-      stir: () => {
-        this.stirred = true
+      signalPendingWork: () => {
+        this.hasPendingWork = true
       },
     })
   }
 
   /** Adds a node, optionally with a copy of the disk `copy`. Returns null if the node limit is reached. */
-  addSeat(name: string, joins: boolean, copy: VirtualDisk | null = null): SimulatedNode | null {
-    if (this.seats.length >= MAX_NODES) return null
-    const number = this.seats.length + 1
+  addNode(name: string, joins: boolean, copy: VirtualDisk | null = null): SimulatedNode | null {
+    if (this.nodes.length >= MAX_NODES) return null
+    const number = this.nodes.length + 1
     const clock = this.drawClock()
-    const time = this.diskTime(() => seat)
+    const time = this.diskTime(() => node)
     const disk = copy?.copy(time) ?? new VirtualDisk(time, this.random.fork(), this.o.pace)
-    const seat: SimulatedNode = {
+    const node: SimulatedNode = {
       number,
       name,
       joins,
@@ -121,31 +121,31 @@ export class Cluster {
       disk,
       member: null,
       frontEnd: null,
-      life: 0,
+      startCount: 0,
       // A copy runs the newest version, which may have written its disk.
       upgradedMs: copy === null ? drawUpgrade(this.random, this.o.upgrades, joins) : 0,
       lost: false,
-      ending: false,
+      stopping: false,
       copied: false,
       copyOf: 0,
       waiting: [],
     }
-    this.seats.push(seat)
-    if (seat.upgradedMs > 0) this.clock.after(seat.upgradedMs, () => this.upgrade(number))
-    return seat
+    this.nodes.push(node)
+    if (node.upgradedMs > 0) this.clock.after(node.upgradedMs, () => this.upgrade(number))
+    return node
   }
 
   private upgrade(number: number): void {
-    if (this.quiet) this.clock.after(RESTART_DELAY_MS, () => this.upgrade(number))
+    if (this.postponeUpgrades) this.clock.after(RESTART_DELAY_MS, () => this.upgrade(number))
     else this.finish(number)
   }
 
   /** Starts a new replica that joins the cluster. With a lost member's name, it replaces that member. */
   join(name: string): void {
-    const seat = this.addSeat(name, true)
-    if (seat === null) return
-    this.trace.note(seat.number, 'joins', 1)
-    this.start(seat.number)
+    const node = this.addNode(name, true)
+    if (node === null) return
+    this.trace.note(node.number, 'joins', 1)
+    this.start(node.number)
   }
 
   /** Creates a node's clock with a random origin and drift. */
@@ -158,16 +158,16 @@ export class Cluster {
    * Returns the clock for a node's disk. The disk keeps working while the process is paused, but completions
    * are delivered only when it resumes.
    */
-  private diskTime(seat: () => SimulatedNode) {
+  private diskTime(node: () => SimulatedNode) {
     return {
       now: () => this.clock.now(),
       cancel: () => {},
       after: (ms: number, run: () => void) =>
         this.clock.after(ms, () => {
-          const { clock, waiting } = seat()
+          const { clock, waiting } = node()
           if (clock.standing) waiting.push(run)
           else {
-            this.stirred = true
+            this.hasPendingWork = true
             run()
           }
         }),
@@ -179,7 +179,7 @@ export class Cluster {
       ...{ clock: this.clock, checkers: this.checkers, passkeys: this.passkeys },
       random: this.random.fork(),
       // Clients may also reach a copy that runs alongside its original.
-      members: () => [...this.members(), ...this.seats.filter(isRunningCopy).map((s) => s.number)],
+      members: () => [...this.members(), ...this.nodes.filter(isRunningCopy).map((s) => s.number)],
       send: (client: number, member: number, from: Endpoint, bytes: Uint8Array) =>
         this.internet.send(CLIENTS_FROM + client, member, () =>
           this.request(client, member, { from, bytes }),
@@ -189,75 +189,75 @@ export class Cluster {
 
   /** Starts all members and clients. */
   begin(): void {
-    for (const { number } of this.seats) this.start(number)
+    for (const { number } of this.nodes) this.start(number)
     for (const client of this.clients) client.begin()
   }
 
   /** Runs one event and the asynchronous work that it triggers. Returns false if no events remain. */
   async step(): Promise<boolean> {
     const more = this.clock.step()
-    if (this.stirred) {
-      this.stirred = false
+    if (this.hasPendingWork) {
+      this.hasPendingWork = false
       await new Promise((resolve) => setImmediate(resolve))
     }
     return more
   }
 
   private arrive(from: number, to: number, frame: Frame, member: Member): void {
-    const seat = this.seat(to)
-    this.whenAwake(seat, () => {
-      if (seat.member !== member) return
+    const node = this.node(to)
+    this.whenAwake(node, () => {
+      if (node.member !== member) return
       this.trace.note(to, 'receive', from, ...frame.label)
       member.receive(from, frame)
-      this.stirred = true
+      this.hasPendingWork = true
     })
   }
 
   private request(client: number, to: number, datagram: Datagram): void {
-    const seat = this.seat(to)
-    const { frontEnd } = seat
+    const node = this.node(to)
+    const { frontEnd } = node
     if (frontEnd === null) return
     const view = new DataView(datagram.bytes.buffer, datagram.bytes.byteOffset)
     this.trace.note(to, 'request', client, view.getUint32(8), view.getUint32(12))
-    this.whenAwake(seat, () => frontEnd.receive(datagram))
+    this.whenAwake(node, () => frontEnd.receive(datagram))
   }
 
-  private onResponse(seat: SimulatedNode, to: Endpoint, bytes: Uint8Array): void {
-    const { member, number } = seat
+  private onResponse(node: SimulatedNode, to: Endpoint, bytes: Uint8Array): void {
+    const { member, number } = node
     if (member === null) return
     // A copy may respond to connects, but never to announces (action 1) or scrapes (action 2).
     const view = new DataView(bytes.buffer, bytes.byteOffset)
     const [action, transaction] = [view.getUint32(0), view.getUint32(4)]
-    if (seat.copied && [1, 2].includes(action)) this.checkers.fail(`m${number} runs from a copied disk and served a request`)
+    if (node.copied && [1, 2].includes(action)) this.checkers.fail(`m${number} runs from a copied disk and served a request`)
     const client = clientOfTransaction(transaction)
     this.trace.note(number, 'answer', client, action, transaction, member.applied)
-    this.checkers.answer(number, member.leads ? member.term : 0, bytes)
-    const speaker = this.clients[client - 1] ?? this.crowds.get(client)!
+    this.checkers.checkResponse(number, member.isLeader ? member.term : 0, bytes)
+    const speaker = this.clients[client - 1] ?? this.floodClients.get(client)!
     this.internet.send(number, CLIENTS_FROM + client, () => speaker.receive(number, to, bytes))
   }
 
-  private whenAwake(seat: SimulatedNode, run: () => void): void {
-    if (seat.clock.standing) seat.waiting.push(run)
+  private whenAwake(node: SimulatedNode, run: () => void): void {
+    if (node.clock.standing) node.waiting.push(run)
     else run()
   }
 
-  seat(number: number): SimulatedNode {
-    return this.seats[number - 1]!
+  node(number: number): SimulatedNode {
+    return this.nodes[number - 1]!
   }
 
   /** Returns the nodes whose process is running or paused. */
   running(): number[] {
-    return this.seats.filter((s) => s.member !== null).map((s) => s.number)
+    return this.nodes.filter((s) => s.member !== null).map((s) => s.number)
   }
 
   /** Returns the current members according to the leader, excluding those that are permanently lost. */
   members(): number[] {
     const leader = this.leader()
-    const all = leader === 0 ? this.living() : this.seat(leader).member!.others
-    const astray = all.find((n) => this.seat(n).copyOf !== 0)
-    if (astray !== undefined)
-      this.checkers.fail(`the cluster recorded m${this.seat(astray).copyOf} at the address of a copy`)
-    return all.filter((n) => !this.seat(n).lost)
+    const all = leader === 0 ? this.nodesWithDisk() : this.node(leader).member!.others
+    const misplaced = all.find((n) => this.node(n).copyOf !== 0)
+    if (misplaced !== undefined)
+      this.checkers.fail(`the cluster recorded m${this.node(misplaced).copyOf} at the address of a copy`)
+    return all.filter((n) => !this.node(n).lost)
   }
 
   /** Returns the addresses of all members except one, as DNS would. */
@@ -268,56 +268,56 @@ export class Cluster {
   }
 
   /** Returns the number of requests on all nodes that are waiting for a commit. */
-  parked(): number {
-    return this.seats.reduce((sum, s) => sum + (s.frontEnd?.parked ?? 0), 0)
+  pendingCommits(): number {
+    return this.nodes.reduce((sum, s) => sum + (s.frontEnd?.pendingCommits ?? 0), 0)
   }
 
   /** Returns the nodes that still have their disk, members or not, excluding copies. */
-  living(): number[] {
-    return this.seats.filter((s) => !s.lost && s.copyOf === 0).map((s) => s.number)
+  nodesWithDisk(): number[] {
+    return this.nodes.filter((s) => !s.lost && s.copyOf === 0).map((s) => s.number)
   }
 
   /** Returns the node that leads in the highest term, or 0 if there is none. */
   leader(): number {
     let best: SimulatedNode | null = null
-    for (const s of this.seats)
-      if (s.member?.leads && (best === null || s.member.term > best.member!.term)) best = s
+    for (const s of this.nodes)
+      if (s.member?.isLeader && (best === null || s.member.term > best.member!.term)) best = s
     return best?.number ?? 0
   }
 
   start(number: number): void {
-    const seat = this.seat(number)
-    if (seat.member !== null || seat.lost) return
+    const node = this.node(number)
+    if (node.member !== null || node.lost) return
     const { trace, o } = this
-    const life = ++seat.life
-    trace.note(number, 'start', life)
+    const startCount = ++node.startCount
+    trace.note(number, 'start', startCount)
     const store = new Store(allocate(LIMITS, true))
     const control = new Control(controlBuffer())
     control.setIntervalSeconds(this.bootstrap.settings.intervalSeconds)
     const producer = producerBuffers(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES)
-    const { clock } = seat
-    const mine = (): boolean => seat.life === life && seat.member !== null
+    const { clock } = node
+    const mine = (): boolean => node.startCount === startCount && node.member !== null
     const frontEnd = new FrontEnd({
       ...{ clock, store, control, producer, canary: o.canary, changesPerSecond: o.changesPerSecond },
-      seed: this.seedsOfMembers.word() | 0,
-      answered: (to, bytes) => this.onResponse(seat, to, bytes),
-      parked: (...of) => this.checkers.parked(number, ...of),
-      published: () => seat.member?.wake(),
+      seed: this.memberSeeds.word() | 0,
+      responded: (to, bytes) => this.onResponse(node, to, bytes),
+      pendingCommits: (...of) => this.checkers.pendingCommits(number, ...of),
+      published: () => node.member?.wake(),
     })
-    const disk = simulatedLogDisk(seat.disk, `m${number}`)
-    seat.frontEnd = frontEnd
-    this.stirred = true
-    seat.member = o.start({
+    const disk = simulatedLogDisk(node.disk, `m${number}`)
+    node.frontEnd = frontEnd
+    this.hasPendingWork = true
+    node.member = o.start({
       number,
-      life,
-      name: seat.name,
-      address: addressOfMember(this.connections.metAt(number)),
-      initialMembers: seat.joins ? [] : this.initial,
-      join: seat.joins ? this.addresses(number) : null,
+      startCount,
+      name: node.name,
+      address: addressOfMember(this.connections.addressOwner(number)),
+      initialMembers: node.joins ? [] : this.initial,
+      join: node.joins ? this.addresses(number) : null,
       maxVoters: o.maxVoters,
-      level: levelAt(seat.upgradedMs, this.clock.now()),
-      birth: (clusterId, level) => bootstrapRecordAt(this.bootstrap, clusterId, level),
-      identified: (id) => mine() && !seat.copied && this.checkers.identified(number, id),
+      maxClusterVersion: maxClusterVersionAt(node.upgradedMs, this.clock.now()),
+      createBootstrapRecord: (clusterId, clusterVersion) => bootstrapRecordAt(this.bootstrap, clusterId, clusterVersion),
+      identified: (id) => mine() && !node.copied && this.checkers.identified(number, id),
       core: o.core,
       clock,
       disk: canaryDisk(o.canary, disk),
@@ -326,137 +326,137 @@ export class Cluster {
       producers: frontEnd.producers,
       snapshotLogBytes: o.snapshotLogBytes,
       ...{ preferHighest: o.preferHighest, restores: this.restores, passkeys: this.passkeys },
-      random: this.seedsOfMembers.fork(),
+      random: this.memberSeeds.fork(),
       breaks: (from, channel) => mine() && this.connections.network.break(from, number, channel),
       isDown: (to, channel) => this.connections.isDown(number, to, channel),
-      witness: seat.copied ? this.checkers.copyWitness(number) : this.checkers.witness(number, life, store),
+      observer: node.copied ? this.checkers.copyObserver(number) : this.checkers.observer(number, startCount, store),
       canary: o.canary,
       note: (kind, ...numbers) => trace.note(number, kind, ...numbers),
       send: (to, frame) => mine() && this.connections.send(number, to, frame),
       wakeFrontEnd: () => frontEnd.wake(),
-      stir: () => {
-        this.stirred = true
+      signalPendingWork: () => {
+        this.hasPendingWork = true
       },
-      ended: (error, bug) => mine() && this.ended(seat, error, bug),
+      ended: (error, bug) => mine() && this.ended(node, error, bug),
       stopped: () => {
         if (!mine()) return
         trace.note(number, 'stopped')
-        this.down(seat, 'process')
+        this.down(node, 'process')
         this.clock.after(RESTART_DELAY_MS, () => this.start(number))
       },
     })
   }
 
-  private ended(seat: SimulatedNode, error: unknown, bug: boolean): void {
+  private ended(node: SimulatedNode, error: unknown, bug: boolean): void {
     const gone =
       error instanceof BootstrapError ? /^member (\d+) .* was removed by/.exec(error.message) : null
     if (gone !== null && this.checkers.wasRemoved(Number(gone[1]))) {
-      this.trace.note(seat.number, 'gone')
-      this.down(seat, 'process')
-      seat.lost = true
+      this.trace.note(node.number, 'gone')
+      this.down(node, 'process')
+      node.lost = true
       return
     }
-    if (error instanceof IncarnationRejected && (seat.copied || this.o.canary !== null)) {
-      this.trace.note(seat.number, 'refused')
-      this.down(seat, 'process')
-      seat.lost = true
+    if (error instanceof IncarnationRejected && (node.copied || this.o.canary !== null)) {
+      this.trace.note(node.number, 'refused')
+      this.down(node, 'process')
+      node.lost = true
       return
     }
     if (bug) {
       const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
-      this.checkers.fail(`m${seat.number} exited: ${text}`)
+      this.checkers.fail(`m${node.number} exited: ${text}`)
       return
     }
-    this.trace.note(seat.number, 'exit')
-    this.down(seat, 'process')
-    this.clock.after(RESTART_DELAY_MS, () => this.start(seat.number))
+    this.trace.note(node.number, 'exit')
+    this.down(node, 'process')
+    this.clock.after(RESTART_DELAY_MS, () => this.start(node.number))
   }
 
   /** Stops a node gracefully, as for an upgrade. It is restarted shortly after it has stopped. */
   finish(number: number): void {
-    const { member } = this.seat(number)
+    const { member } = this.node(number)
     if (member === null) return
     this.trace.note(number, 'stops')
-    this.seat(number).ending = true
+    this.node(number).stopping = true
     member.finish()
-    this.stirred = true
+    this.hasPendingWork = true
   }
 
   /** Crashes a node's process, or its whole machine with `power`. */
   crash(number: number, how: Crash): void {
-    const seat = this.seat(number)
-    if (seat.member === null) return
+    const node = this.node(number)
+    if (node.member === null) return
     this.trace.note(number, 'crash', how === 'power' ? 1 : 0)
-    this.down(seat, how)
+    this.down(node, how)
   }
 
   /** Tears down a node's process and simulates the crash on its disk. */
-  down(seat: SimulatedNode, how: Crash): void {
-    seat.member?.stop()
-    seat.member = null
-    seat.ending = false
-    seat.frontEnd = null
-    seat.waiting = []
-    for (const other of this.seats) {
-      other.member?.broken(seat.number, BULK)
-      if (how === 'process') other.member?.left(seat.number)
+  down(node: SimulatedNode, how: Crash): void {
+    node.member?.stop()
+    node.member = null
+    node.stopping = false
+    node.frontEnd = null
+    node.waiting = []
+    for (const other of this.nodes) {
+      other.member?.broken(node.number, BULK)
+      if (how === 'process') other.member?.left(node.number)
     }
-    this.connections.giveBack(seat.number)
-    seat.disk = seat.disk.crash(how)
-    this.stirred = true
-    seat.clock.clear()
+    this.connections.returnAddresses(node.number)
+    node.disk = node.disk.crash(how)
+    this.hasPendingWork = true
+    node.clock.clear()
     // After a reboot, the monotonic clock has a new origin.
-    if (how === 'power') seat.clock = this.drawClock()
-    else if (seat.clock.standing) seat.clock.goOn()
+    if (how === 'power') node.clock = this.drawClock()
+    else if (node.clock.standing) node.clock.goOn()
   }
 
   /** Destroys a node's disk, so that the member never returns under its ID. */
   loseDisk(number: number): void {
-    const seat = this.seat(number)
+    const node = this.node(number)
     this.trace.note(number, 'lostDisk')
-    this.down(seat, 'power')
-    seat.lost = true
+    this.down(node, 'power')
+    node.lost = true
   }
 
   /** Sends a membership or leadership request to the leader. */
   change(request: MembershipRequest): void {
     const leader = this.leader()
     if (leader === 0) return
-    this.seat(leader).member!.change(request)
-    this.stirred = true
+    this.node(leader).member!.change(request)
+    this.hasPendingWork = true
   }
 
-  stand(number: number): void {
-    const { clock, member } = this.seat(number)
+  pause(number: number): void {
+    const { clock, member } = this.node(number)
     if (member === null || clock.standing) return
     this.trace.note(number, 'stand')
     clock.stop()
   }
 
-  goOn(number: number): void {
-    const seat = this.seat(number)
-    if (!seat.clock.standing) return
+  resume(number: number): void {
+    const node = this.node(number)
+    if (!node.clock.standing) return
     this.trace.note(number, 'goOn')
-    seat.clock.goOn()
-    this.stirred = true
-    for (const run of seat.waiting.splice(0)) run()
+    node.clock.goOn()
+    this.hasPendingWork = true
+    for (const run of node.waiting.splice(0)) run()
   }
 
   setDiskFault(number: number, fault: DiskFault): void {
-    const { disk } = this.seat(number)
+    const { disk } = this.node(number)
     if (disk.fault === fault) return
     disk.fault = fault
     this.trace.note(number, 'diskFault', DISK_FAULTS.indexOf(fault))
   }
 
-  setPace(number: number, factor: number): void {
+  setDiskSpeed(number: number, factor: number): void {
     const { syncMs, syncJitterMs } = this.o.pace
-    this.seat(number).disk.pace = { syncMs: syncMs * factor, syncJitterMs: syncJitterMs * factor }
+    this.node(number).disk.pace = { syncMs: syncMs * factor, syncJitterMs: syncJitterMs * factor }
     this.trace.note(number, 'diskPace', syncMs * factor)
   }
 
-  jump(number: number, ms: number): void {
-    this.seat(number).clock.jump(ms)
+  jumpClock(number: number, ms: number): void {
+    this.node(number).clock.jump(ms)
     this.trace.note(number, 'jump', ms)
   }
 
@@ -465,12 +465,12 @@ export class Cluster {
     this.trace.note(from, 'cut', to)
   }
 
-  mend(from: number, to: number): void {
+  restoreLink(from: number, to: number): void {
     this.connections.network.mend(from, to)
     this.trace.note(from, 'mend', to)
   }
 
-  clog(from: number, to: number, ms: number): void {
+  stallLink(from: number, to: number, ms: number): void {
     this.connections.network.clog(from, to, ms)
     this.trace.note(from, 'clog', to, ms)
   }
@@ -480,20 +480,20 @@ export class Cluster {
     this.trace.note(0, 'heal')
     this.connections.network.heal()
     this.connections.network.weather = RELIABLE_CONDITIONS
-    for (const seat of this.seats) {
-      if (seat.copyOf !== 0) this.crash(seat.number, 'process')
-      seat.lost ||= seat.copyOf !== 0
-      if (seat.lost) continue
-      this.setDiskFault(seat.number, 'none')
-      this.setPace(seat.number, 1)
-      this.goOn(seat.number)
-      this.start(seat.number)
+    for (const node of this.nodes) {
+      if (node.copyOf !== 0) this.crash(node.number, 'process')
+      node.lost ||= node.copyOf !== 0
+      if (node.lost) continue
+      this.setDiskFault(node.number, 'none')
+      this.setDiskSpeed(node.number, 1)
+      this.resume(node.number)
+      this.start(node.number)
     }
   }
 
   /** Stops all members, to free their groups in the shared Raft core. */
   end(): void {
-    for (const seat of this.seats) seat.member?.stop()
+    for (const node of this.nodes) node.member?.stop()
   }
 }
 

@@ -12,7 +12,7 @@ import type { Trace } from './env/trace.ts'
 const DIAL_MS = 150
 
 /** The network's view of a node. */
-export type End = { readonly life: number; readonly lost: boolean; readonly member: Member | null }
+export type End = { readonly startCount: number; readonly lost: boolean; readonly member: Member | null }
 
 export type ConnectionsOptions = {
   readonly clock: VirtualClock
@@ -22,7 +22,7 @@ export type ConnectionsOptions = {
   /** Delivers a message to `member`. */
   readonly deliver: (from: number, to: number, frame: Frame, member: Member) => void
   /** Signals that asynchronous work is pending. */
-  readonly stir: () => void
+  readonly signalPendingWork: () => void
 }
 
 export class Connections {
@@ -32,7 +32,7 @@ export class Connections {
   private readonly receivers = new WeakMap<Frame, Member | null>()
   /** Maps a node's number to the copy that has taken over its address. */
   private readonly taken = new Map<number, number>()
-  private readonly dialling = new Set<number>()
+  private readonly dialing = new Set<number>()
   /** Connections that are broken and being redialed. */
   private readonly down = new Set<string>()
 
@@ -53,7 +53,7 @@ export class Connections {
 
   send(from: number, to: number, frame: Frame): void {
     const { channel } = frame
-    this.dialling.add(from)
+    this.dialing.add(from)
     if (channel === null) this.network.send(from, to, frame)
     else if (this.isDown(from, to, channel)) this.o.trace.note(from, 'lost', to, ...frame.label)
     else {
@@ -72,7 +72,7 @@ export class Connections {
   }
 
   private key(from: number, to: number, channel: number): string {
-    return `${from} ${this.o.end(from).life} ${to} ${channel}`
+    return `${from} ${this.o.end(from).startCount} ${to} ${channel}`
   }
 
   /** Routes the address of node `number` to node `by`, as after a network or DNS change. */
@@ -82,7 +82,7 @@ export class Connections {
   }
 
   /** Returns the addresses taken by `by` to their original nodes. */
-  giveBack(by: number): void {
+  returnAddresses(by: number): void {
     for (const [number, taker] of this.taken)
       if (taker === by) {
         this.taken.delete(number)
@@ -91,12 +91,12 @@ export class Connections {
   }
 
   /** Returns the node number whose address this node uses. */
-  metAt(number: number): number {
+  addressOwner(number: number): number {
     return [...this.taken].find(([, by]) => by === number)?.[0] ?? number
   }
 
   private breakAll(to: number): void {
-    for (const from of this.dialling)
+    for (const from of this.dialing)
       if (from !== to) for (const channel of CHANNELS) this.network.break(from, to, channel)
   }
 
@@ -116,7 +116,7 @@ export class Connections {
 
   /** Notifies both ends of a broken connection and starts redialing. */
   private broken(from: number, to: number, channel: number): void {
-    const { clock, trace, end, stir } = this.o
+    const { clock, trace, end, signalPendingWork } = this.o
     const key = this.key(from, to, channel)
     if (this.down.has(key)) return
     this.down.add(key)
@@ -124,7 +124,7 @@ export class Connections {
     const { member } = end(from)
     member?.broken(to, channel)
     this.listener(to).member?.broken(from, channel)
-    stir()
+    signalPendingWork()
     const dial = (): void => {
       if (member === null || end(from).member !== member || end(to).lost) return
       if (this.network.isCut(from, to) || this.listener(to).member?.serving !== true)
@@ -133,7 +133,7 @@ export class Connections {
         this.down.delete(key)
         trace.note(from, 'connected', to, channel)
         member.connected(to, channel)
-        stir()
+        signalPendingWork()
       }
     }
     clock.after(DIAL_MS, dial)

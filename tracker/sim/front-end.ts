@@ -2,7 +2,7 @@
 // iteration as one event in virtual time.
 
 import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
-import { budgetOf } from '../ratelimit/rate-limiter.ts'
+import { createRateLimiter } from '../ratelimit/rate-limiter.ts'
 import { ConnectionIds } from '../swarm/credentials/connection-id.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { OutcomeRing } from '../threads/outcome.ts'
@@ -97,12 +97,12 @@ export type FrontEndParts = {
   /** `--flood-threshold`. 0 disables rate limiting. */
   readonly changesPerSecond: number
   /** Called for each response that is sent. */
-  readonly answered: (to: Endpoint, bytes: Uint8Array) => void
+  readonly responded: (to: Endpoint, bytes: Uint8Array) => void
   /**
    * Called when requests have become changes in the ring, with sequence numbers in [first, end).
    * `transaction` returns a slot's transaction ID.
    */
-  readonly parked: (
+  readonly pendingCommits: (
     ring: ChangeRing,
     transaction: (slot: number) => number,
     first: number,
@@ -117,7 +117,7 @@ export class FrontEnd {
   private readonly parts: FrontEndParts
   private readonly sockets: readonly ArraySocket[]
   private readonly ring: ChangeRing
-  private readonly turn: WorkerLoop
+  private readonly loop: WorkerLoop
   private readonly pending: Pending
   /** The ring buffers of UDP clients and of browsers. */
   readonly producers: readonly ProducerBuffers[]
@@ -128,10 +128,10 @@ export class FrontEnd {
     const { store, control, producer, clock, seed } = parts
     this.parts = parts
     this.producers = [producer, new Browsers(parts, ~seed, parts.published).producer]
-    this.sockets = [new ArraySocket(4, parts.answered), new ArraySocket(6, parts.answered)]
+    this.sockets = [new ArraySocket(4, parts.responded), new ArraySocket(6, parts.responded)]
     this.ring = new ChangeRing(producer.changes)
     const { ring, counts } = this
-    const touches = new WordRing(producer.touches)
+    const refreshes = new WordRing(producer.refreshes)
     const pending = new Pending(ring.slots, ring.tail)
     this.pending = pending
     const packets = new Packets({
@@ -139,20 +139,20 @@ export class FrontEnd {
       announcer: canaryAnnouncer(parts.canary, store, seed),
       ids: new ConnectionIds(store),
       ring,
-      touches,
+      touches: refreshes,
       pending,
       counts,
       seed: ~seed,
       answerBytes: RESPONSE_BYTES,
       requestTimeoutMs: COMMIT_TIMEOUT_MS,
-      budget: budgetOf(parts.changesPerSecond, seed | 1),
+      budget: createRateLimiter(parts.changesPerSecond, seed | 1),
     })
-    this.turn = new WorkerLoop({
+    this.loop = new WorkerLoop({
       sockets: this.sockets,
       packets,
       pending,
       ring,
-      touches,
+      touches: refreshes,
       outcomes: new OutcomeRing(producer.outcomes),
       control,
       counts,
@@ -164,7 +164,7 @@ export class FrontEnd {
   }
 
   /** Number of requests that are waiting for a commit. */
-  get parked(): number {
+  get pendingCommits(): number {
     return this.pending.count
   }
 
@@ -194,18 +194,18 @@ export class FrontEnd {
   }
 
   private run(): void {
-    const { ring, turn, parts } = this
-    turn.warm()
+    const { ring, loop, parts } = this
+    loop.warm()
     for (;;) {
       const first = ring.tail
-      const busy = turn.run()
+      const busy = loop.run()
       if (ring.tail !== first) {
-        parts.parked(ring, (slot) => bigEndian(this.pending.transactions[slot]!), first, ring.tail)
+        parts.pendingCommits(ring, (slot) => bigEndian(this.pending.transactions[slot]!), first, ring.tail)
         parts.published()
       }
       if (!busy) break
     }
-    this.sleep(Math.max(MIN_SLEEP_MS, turn.sleepMs))
+    this.sleep(Math.max(MIN_SLEEP_MS, loop.sleepMs))
   }
 }
 

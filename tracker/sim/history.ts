@@ -5,7 +5,7 @@
 import { crc32 } from 'node:zlib'
 import { tagIn } from '../swarm/credentials/accounts.ts'
 import {
-  AWAY,
+  CLOSE_ALL_SOCKETS,
   COMPLETED,
   HAS_PASSKEY,
   IPV6,
@@ -21,7 +21,7 @@ import {
   BOOTSTRAP,
   ENTRY_WORDS,
   jsonOf,
-  LEVEL,
+  CLUSTER_VERSION,
   PART_WORDS,
   REPLACE,
   RESTORE_CHUNK,
@@ -45,7 +45,7 @@ export type Change = {
   readonly completed: boolean
   readonly tag: number
   /** The reported transfer totals, or null if the announce had no passkey. */
-  readonly said: ReportedTotals | null
+  readonly reportedTotals: ReportedTotals | null
   /** Its sequence number in the front end's ring. */
   readonly sequence: number
 }
@@ -55,16 +55,16 @@ export type Section = {
   readonly number: number
   readonly changes: readonly Change[]
 }
-export type Recorded = {
+export type HistoryEntry = {
   readonly index: number
   readonly term: number
   readonly crc: number
   readonly timeMs: number
   /** The cluster version that the entry sets, or 0 if it sets none. */
-  readonly level: number
+  readonly clusterVersion: number
   readonly sections: readonly Section[]
   /** A restore chunk or the entry that activates a restore, or null for other entries. */
-  readonly sheet: RestoreChunk | null
+  readonly restoreChunk: RestoreChunk | null
 }
 /** A restore chunk. If `words` is null, it activates the restore's `number` chunks instead. */
 export type RestoreChunk = {
@@ -78,16 +78,16 @@ export const peerName = (v6: boolean, address: ArrayLike<number>, at: number, po
     ? `6:${address[at]}.${address[at + 1]}.${address[at + 2]}.${address[at + 3]}:${port}`
     : `4:${address[at]}:${port}`
 
-export const decode = (index: number, term: number, data: Uint8Array): Recorded => {
+export const decode = (index: number, term: number, data: Uint8Array): HistoryEntry => {
   const words = new Int32Array(data.slice().buffer, 0, data.length >>> 2)
   const timeMs = (words[1]! >>> 0) + words[2]! * 2 ** 32
   const sections: Section[] = []
   let at = ENTRY_WORDS
   const kind = words.length < ENTRY_WORDS ? 0 : words[0]! & 0xff
   const count = kind === BATCH ? words[3]! : 0
-  const level = kind === BOOTSTRAP || kind === LEVEL ? (jsonOf(words) as { level: number }).level : 0
+  const clusterVersion = kind === BOOTSTRAP || kind === CLUSTER_VERSION ? (jsonOf(words) as { clusterVersion: number }).clusterVersion : 0
   for (let n = 0; n < count; n++, at += words[at + 4]!) sections.push(section(words, at))
-  const sheet =
+  const restoreChunk =
     kind === RESTORE_CHUNK || kind === REPLACE
       ? {
           restore: `${words[4]} ${words[5]}`,
@@ -95,7 +95,7 @@ export const decode = (index: number, term: number, data: Uint8Array): Recorded 
           words: kind === RESTORE_CHUNK ? words.slice(6) : null,
         }
       : null
-  return { index, term, crc: crc32(data, term), timeMs, level, sections, sheet }
+  return { index, term, crc: crc32(data, term), timeMs, clusterVersion, sections, restoreChunk }
 }
 
 const section = (words: Int32Array, at: number): Section => {
@@ -118,7 +118,7 @@ const section = (words: Int32Array, at: number): Section => {
 /**
  * Returns true for a browser peer's change. These are not modeled, and are checked only by comparing tables.
  */
-const isBrowserChange = (word0: number): boolean => (word0 & WEB) !== 0 || (word0 & KIND_MASK) === AWAY
+const isBrowserChange = (word0: number): boolean => (word0 & WEB) !== 0 || (word0 & KIND_MASK) === CLOSE_ALL_SOCKETS
 
 const change = (words: Int32Array, at: number, sequence: number): Change => {
   const word0 = words[at]!
@@ -132,15 +132,15 @@ const change = (words: Int32Array, at: number, sequence: number): Change => {
     seeder: (word0 & SEEDER) !== 0,
     completed: (word0 & COMPLETED) !== 0,
     tag: tagIn(words, at, hash),
-    said: (word0 & HAS_PASSKEY) === 0 ? null : said(words, hash, (word0 & STARTED) !== 0),
+    reportedTotals: (word0 & HAS_PASSKEY) === 0 ? null : reportedTotals(words, hash, (word0 & STARTED) !== 0),
     sequence,
   }
 }
 
-const said = (words: Int32Array, hash: number, started: boolean): ReportedTotals => {
+const reportedTotals = (words: Int32Array, hash: number, started: boolean): ReportedTotals => {
   const view = new DataView(words.buffer, words.byteOffset + hash * 4)
-  const who = `${words[hash]} ${words.subarray(hash + 6, hash + 11).join()}`
-  return { who, started, down: Number(view.getBigUint64(48)), up: Number(view.getBigUint64(64)) }
+  const clientKey = `${words[hash]} ${words.subarray(hash + 6, hash + 11).join()}`
+  return { clientKey, started, down: Number(view.getBigUint64(48)), up: Number(view.getBigUint64(64)) }
 }
 
 /** Reference model of one member's table, fed with the same history. */
@@ -151,15 +151,15 @@ export class ReferenceModel {
   readonly last = new Map<string, { change: Change; index: number; timeMs: number }>()
   index = 0
   timeMs = 0
-  private staged: { restore: string; sheets: Int32Array[]; timeMs: number } | null = null
+  private staged: { restore: string; chunks: Int32Array[]; timeMs: number } | null = null
   private readonly batches = new Map<number, { incarnation: number; number: number }>()
 
-  apply(entry: Recorded, onChange?: (section: Section, change: Change) => void): void {
+  apply(entry: HistoryEntry, onChange?: (section: Section, change: Change) => void): void {
     this.index = entry.index
-    this.model.level = Math.max(this.model.level, entry.level)
+    this.model.clusterVersion = Math.max(this.model.clusterVersion, entry.clusterVersion)
     if (entry.timeMs > this.timeMs) this.timeMs = Math.min(entry.timeMs, this.timeMs + 2000)
     if (this.staged !== null && this.timeMs - this.staged.timeMs > STAGED_MS) this.staged = null
-    if (entry.sheet !== null) this.sheet(entry.sheet)
+    if (entry.restoreChunk !== null) this.restoreChunk(entry.restoreChunk)
     for (const s of entry.sections) {
       if (!this.isNext(s)) continue
       for (const c of s.changes) {
@@ -175,18 +175,18 @@ export class ReferenceModel {
     this.batches.delete(member)
   }
 
-  private sheet({ restore, number, words }: RestoreChunk): void {
-    if (number === 0 && words !== null) this.staged = { restore, sheets: [], timeMs: this.timeMs }
+  private restoreChunk({ restore, number, words }: RestoreChunk): void {
+    if (number === 0 && words !== null) this.staged = { restore, chunks: [], timeMs: this.timeMs }
     const { staged } = this
-    if (staged?.restore !== restore || staged.sheets.length !== number) return
+    if (staged?.restore !== restore || staged.chunks.length !== number) return
     staged.timeMs = this.timeMs
     if (words !== null) {
-      staged.sheets.push(words)
+      staged.chunks.push(words)
       return
     }
     this.staged = null
     this.model.swarms.clear()
-    for (const sheet of staged.sheets) this.restore(sheet)
+    for (const restoreChunk of staged.chunks) this.restore(restoreChunk)
   }
 
   /** Restores one torrent from a chunk in the format of swarm/sheets.ts. */
@@ -196,13 +196,13 @@ export class ReferenceModel {
     let at = 12 + words[10]!
     for (let i = 0; i < words[8]! + words[9]!; i++) {
       const v6 = i >= words[8]!
-      const said = words[at + (v6 ? 4 : 1)]!
-      const address = peerName(v6, words, at, said >>> 16)
+      const reportedTotals = words[at + (v6 ? 4 : 1)]!
+      const address = peerName(v6, words, at, reportedTotals >>> 16)
       const tag = words[at + (v6 ? 5 : 2)]!
-      const seeder = (said & 0x8000) !== 0
+      const seeder = (reportedTotals & 0x8000) !== 0
       peers.set(address, { address, v6, seeder, tag, bucket: this.model.bucket, peerId: '' })
       // Backdate the peer by the idle time in the chunk, plus one bucket for rounding.
-      const timeMs = this.timeMs - ((said & 0x7fff) + 1) * BUCKET_MS
+      const timeMs = this.timeMs - ((reportedTotals & 0x7fff) + 1) * BUCKET_MS
       const key = `${swarm} ${address}`
       this.last.set(key, { ...this.last.get(key)!, index: this.index, timeMs })
       at += v6 ? 6 : 3
@@ -223,7 +223,7 @@ export class ReferenceModel {
 
   private change(c: Change): void {
     const swarm = String(c.swarm)
-    if (c.said !== null) this.account.change(c.said, c.leave)
+    if (c.reportedTotals !== null) this.account.change(c.reportedTotals, c.leave)
     if (c.leave) this.model.leave(swarm, c.peer, c.v6, c.tag)
     else this.model.put(swarm, c.peer, c.v6, c.seeder, c.tag, c.completed)
     const left = this.model.swarms.get(swarm)

@@ -16,11 +16,11 @@ import type { EventKind } from './env/trace.ts'
 
 export const KEEPALIVE_MS = 1000
 /** Number of missed keepalives after which the leader is considered dead. */
-export const MISSED = 2
+export const MAX_MISSED_KEEPALIVES = 2
 
 /** Canaries: bugs that can be injected to verify that the simulator detects them. */
 export const CANARIES = {
-  'answers-before-commit': 'a change is acknowledged before it is committed',
+  'acks-before-commit': 'a change is acknowledged before it is committed',
   'lease-not-checked': 'a leader serves reads without checking its lease',
   'follower-needs-no-lease': 'a follower serves reads without a lease',
   'sends-old-changes': 'a batch sometimes repeats the changes of the previous batch',
@@ -28,15 +28,15 @@ export const CANARIES = {
   'repeats-ids': 'every joining replica picks the same member ID',
   'skip-fsync': 'log writes are acknowledged before they are synced',
   'apply-out-of-order': 'two committed entries are sometimes applied in the wrong order',
-  'snapshot-moves': 'a snapshot includes writes made after it started',
+  'snapshot-not-isolated': 'a snapshot includes writes made after it started',
   'votes-after-restart': 'a restarted voter votes without waiting for leases to expire',
   'forgets-votes': 'votes are not persisted',
   'skips-entries': 'all members sometimes skip the same committed entry',
   'sends-no-snapshots': 'a lagging member is never sent a snapshot',
-  'turns-members-away': 'a current member is sometimes rejected as removed',
-  'believes-its-table': 'an announce event that matches the local table is acknowledged without a commit',
-  'follows-copies': 'an advertised address is recorded before its incarnation is accepted',
-  'welcomes-copies': 'a member that runs from a stale or duplicate disk is admitted',
+  'rejects-members': 'a current member is sometimes rejected as removed',
+  'skips-event-commit': 'an announce event that matches the local table is acknowledged without a commit',
+  'records-copy-address': 'an advertised address is recorded before its incarnation is accepted',
+  'admits-copies': 'a member that runs from a stale or duplicate disk is admitted',
 } as const
 export type Canary = keyof typeof CANARIES
 
@@ -51,24 +51,24 @@ export interface Frame {
 }
 
 /** Observer through which a member reports events to the checkers. */
-export interface Witness {
+export interface MemberObserver {
   /** The table was reset to a snapshot at `index`, or to the empty state for 0. */
   restored(index: number): void
   /** The process uses this incarnation number for its batches. */
   incarnation(incarnation: number): void
   applied(index: number, term: number, data: Uint8Array): void
   /** Entry `index` removed a member, and the table has dropped its batch numbers. */
-  forgot(id: number, index: number): void
+  onMemberRemoved(id: number, index: number): void
   role(role: string, term: number, leader: number): void
   /** Another member has told this one that it was removed. */
-  dismissed(): void
+  onRemovalNotice(): void
 }
 
 export type NodeEnvironment = {
   /** Node number, starting at 1. */
   readonly number: number
   /** Number of starts of this node, including this one. */
-  readonly life: number
+  readonly startCount: number
   readonly name: string
   readonly address: string
   /** The initial members. Empty for a joining replica, which uses `join`. */
@@ -76,8 +76,8 @@ export type NodeEnvironment = {
   readonly join: readonly string[] | null
   readonly maxVoters: number
   /** The highest cluster version that this process supports. */
-  readonly level: number
-  readonly birth: (clusterId: string, level: number) => BootstrapRecord
+  readonly maxClusterVersion: number
+  readonly createBootstrapRecord: (clusterId: string, clusterVersion: number) => BootstrapRecord
   readonly core: Core
   readonly clock: MemberClock
   readonly random: Random
@@ -88,7 +88,7 @@ export type NodeEnvironment = {
   readonly snapshotLogBytes: number
   /** If true, the caught-up member with the highest number should lead. */
   readonly preferHighest: boolean
-  readonly witness: Witness
+  readonly observer: MemberObserver
   /** Shared by all nodes. The current leader performs the restores. */
   readonly restores: Restores
   readonly passkeys: SimulatedPasskey
@@ -104,7 +104,7 @@ export type NodeEnvironment = {
   breaks(from: number, channel: number): void
   wakeFrontEnd(): void
   /** Signals that asynchronous work is pending, which must run before time advances. */
-  stir(): void
+  signalPendingWork(): void
   /**
    * Reports that the process has exited on its own. `bug` is false for a disk failure, after which it is
    * restarted.
@@ -136,7 +136,7 @@ export interface Member {
   /** Node numbers of all members in its applied configuration. */
   readonly others: readonly number[]
   /** Node numbers of the voters, with one list per half of a joint configuration. */
-  readonly sets: readonly (readonly number[])[]
+  readonly voterSets: readonly (readonly number[])[]
   /** True while it is in a joint configuration. */
   readonly joint: boolean
   /** True if its whole log is applied, so that no membership change is pending. */
@@ -144,7 +144,7 @@ export interface Member {
   /** True if Raft has elected it. `leads` also requires an applied entry of its term. */
   readonly elected: boolean
   /** True if it was the leader as of its last loop iteration. */
-  readonly leads: boolean
+  readonly isLeader: boolean
   readonly term: number
   readonly applied: number
   /** Number of its log batches that are durable. */
@@ -153,7 +153,7 @@ export interface Member {
    * Returns the number of synced batches recorded for that member, or -1 if that incarnation is not the
    * recorded one.
    */
-  remembered(of: Member): number
+  recordedBatchOf(of: Member): number
   /** The unique nonce of this incarnation. */
   readonly nonce: string
 }

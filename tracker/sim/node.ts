@@ -41,11 +41,11 @@ export type SimulatedNode = {
   readonly upgradedMs: number
   member: Member | null
   frontEnd: FrontEnd | null
-  life: number
+  startCount: number
   /** True if it is permanently gone and never returns under this ID. */
   lost: boolean
   /** True while a graceful stop is in progress. */
-  ending: boolean
+  stopping: boolean
   /** True if its disk is an older copy of its own or a copy of another node's. The cluster must reject it. */
   copied: boolean
   /** The node whose copy runs here alongside the original, or 0 for none. */

@@ -8,7 +8,7 @@ import { encodePasskey } from '../frontend/auth/passkey.ts'
 import type { Member } from '../replica/member.ts'
 import { addEntry } from '../swarm/credentials/credential-entry.ts'
 import {
-  CREDENTIALS_FROM,
+  CREDENTIALS_MIN_VERSION,
   credentialKeys,
   credentialNamed,
   PASSKEYS_OFF,
@@ -27,9 +27,9 @@ export type ByteTotals = { down: number; up: number }
 /** The passkey shared by all clients of a simulation. */
 export class SimulatedPasskey {
   /** If false, this simulation uses no passkey. */
-  on = false
+  enabled = false
   /** Totals acknowledged to clients, which are a lower bound for the passkey's account. */
-  readonly told: ByteTotals = { down: 0, up: 0 }
+  readonly acknowledged: ByteTotals = { down: 0, up: 0 }
   private text: string | null = null
   /**
    * True if passkeys were enabled after bootstrap, so that some members may not have applied the setting yet.
@@ -38,8 +38,8 @@ export class SimulatedPasskey {
   private sinceMs = Number.POSITIVE_INFINITY
 
   /** The leader's periodic task: enables passkeys and creates one. */
-  turn({ store, canary, random }: NodeEnvironment, member: Pick<Member<unknown>, 'propose'>): void {
-    if (!this.on || canary !== null || this.text !== null || store.level < CREDENTIALS_FROM) return
+  runOnce({ store, canary, random }: NodeEnvironment, member: Pick<Member<unknown>, 'propose'>): void {
+    if (!this.enabled || canary !== null || this.text !== null || store.clusterVersion < CREDENTIALS_MIN_VERSION) return
     if (passkeyMode(store) === PASSKEYS_OFF) {
       this.enabledLater = true
       void member.propose(settingsEntry({ passkeys: 'optional' }))
@@ -70,7 +70,7 @@ export class TransferCounter {
   private readonly passkeys: SimulatedPasskey
   private readonly random: Random
   private reported: ByteTotals = { down: 0, up: 0 }
-  private told: ByteTotals = { down: 0, up: 0 }
+  private acknowledged: ByteTotals = { down: 0, up: 0 }
   /** True once its `started` announce was acknowledged. */
   private startAcknowledged = false
 
@@ -84,54 +84,54 @@ export class TransferCounter {
    * Returns the totals for the next announce. They stop growing after `stopped`, whether or not that was
    * acknowledged.
    */
-  say(event: number, nowMs: number): { downloaded: bigint; uploaded: bigint } {
-    const { random, reported: said } = this
+  nextTotals(event: number, nowMs: number): { downloaded: bigint; uploaded: bigint } {
+    const { random, reported: reportedTotals } = this
     if (event === EVENT_STARTED) {
       const passkey = this.passkeys.at(nowMs)
       this.startAcknowledged = false
       this.reported = { down: 0, up: 0 }
-      this.told = { down: 0, up: 0 }
+      this.acknowledged = { down: 0, up: 0 }
       if (passkey !== null) this.peerId = random.bytes(20)
       this.urlData = Buffer.from(passkey === null ? '' : `/announce?t=${passkey}`)
     } else if (this.startAcknowledged && this.urlData.length > 0) {
-      said.down += random.below(1000)
-      said.up += random.below(1000)
+      reportedTotals.down += random.below(1000)
+      reportedTotals.up += random.below(1000)
     }
     if (event === EVENT_STOPPED) this.startAcknowledged = false
     return { downloaded: BigInt(this.reported.down), uploaded: BigInt(this.reported.up) }
   }
 
   /** Records that the last announce was acknowledged. */
-  heard(): void {
-    const { reported: said, told, passkeys } = this
+  acknowledge(): void {
+    const { reported: reportedTotals, acknowledged, passkeys } = this
     this.startAcknowledged = true
-    passkeys.told.down += said.down - told.down
-    passkeys.told.up += said.up - told.up
-    this.told = { ...said }
+    passkeys.acknowledged.down += reportedTotals.down - acknowledged.down
+    passkeys.acknowledged.up += reportedTotals.up - acknowledged.up
+    this.acknowledged = { ...reportedTotals }
   }
 }
 
 /** The totals in a committed change. `who` identifies the client and its torrent. */
-export type ReportedTotals = ByteTotals & { readonly who: string; readonly started: boolean }
+export type ReportedTotals = ByteTotals & { readonly clientKey: string; readonly started: boolean }
 
 /** Reference model of the passkey's account, computed from the history. */
 export class Account {
   readonly sums: ByteTotals = { down: 0, up: 0 }
   readonly peers = new Map<string, ByteTotals>()
 
-  change({ who, down, up, started }: ReportedTotals, leave: boolean): void {
-    const last = this.peers.get(who)
+  change({ clientKey, down, up, started }: ReportedTotals, leave: boolean): void {
+    const last = this.peers.get(clientKey)
     if (last === undefined && leave) return
     const isReset = started && (last === undefined || down < last.down || up < last.up)
     const from = isReset ? { down: 0, up: 0 } : (last ?? { down, up })
     this.sums.down += Math.max(0, down - from.down)
     this.sums.up += Math.max(0, up - from.up)
-    if (leave) this.peers.delete(who)
-    else this.peers.set(who, { down: Math.max(down, from.down), up: Math.max(up, from.up) })
+    if (leave) this.peers.delete(clientKey)
+    else this.peers.set(clientKey, { down: Math.max(down, from.down), up: Math.max(up, from.up) })
   }
 
   /** Compares the account with a table's. Returns the difference, or null if they agree. */
-  fault(store: Store): string | null {
+  findMismatch(store: Store): string | null {
     const passkey = credentialNamed(store, 'passkey', NAME)
     const { down, up } = this.sums
     const actual = [passkey?.downloadedBytes ?? 0, passkey?.uploadedBytes ?? 0, passkey?.peers ?? 0]

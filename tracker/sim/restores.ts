@@ -5,7 +5,7 @@
 import type { Member } from '../replica/member.ts'
 import type { Directory } from '../replica/directory/directory.ts'
 import { replaceEntry, restoreChunkEntry } from '../swarm/entries/entry.ts'
-import { REPLACED_FROM } from '../swarm/snapshot/replace.ts'
+import { RESTORE_MIN_VERSION } from '../swarm/snapshot/replace.ts'
 import { recordWords, restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'
 import type { NodeEnvironment } from './host.ts'
 import { raiseClusterVersion } from './upgrade.ts'
@@ -17,7 +17,7 @@ export class Restores {
   private saved: readonly Int32Array[] | null = null
 
   /** Requests a restore, which the next leader to check performs. */
-  ask(): void {
+  request(): void {
     this.requested = true
   }
 
@@ -25,8 +25,8 @@ export class Restores {
    * Handles a pending request: saves the current table, and restores the one saved by the previous request,
    * if any.
    */
-  turn(environment: NodeEnvironment, member: Leader): void {
-    if (!this.requested || environment.store.level < REPLACED_FROM) return
+  runOnce(environment: NodeEnvironment, member: Leader): void {
+    if (!this.requested || environment.store.clusterVersion < RESTORE_MIN_VERSION) return
     this.requested = false
     const chunks = this.saved
     this.saved = [...restoreChunksOf(environment.store)].flatMap(splitRecords)
@@ -62,6 +62,6 @@ export function leaderTurn(
   deadAfterMs: number,
 ): void {
   raiseClusterVersion(environment, member, directory, deadAfterMs)
-  environment.restores.turn(environment, member)
-  environment.passkeys.turn(environment, member)
+  environment.restores.runOnce(environment, member)
+  environment.passkeys.runOnce(environment, member)
 }

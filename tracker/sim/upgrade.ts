@@ -21,7 +21,7 @@ export const drawUpgrade = (random: Random, upgrades: boolean, joins: boolean): 
   upgrades && !joins ? random.between(0, UPGRADED_BY_MS) : 0
 
 /** Returns the highest cluster version that a replica supports at `nowMs`. */
-export const levelAt = (upgradedMs: number, nowMs: number): number =>
+export const maxClusterVersionAt = (upgradedMs: number, nowMs: number): number =>
   nowMs >= upgradedMs ? MAX_CLUSTER_VERSION : 1
 
 /** The leader's periodic task: proposes a higher cluster version once all members support it. */
@@ -32,16 +32,16 @@ export const raiseClusterVersion = (
   deadAfterMs: number,
 ): void => {
   const { peers, others } = member
-  const { random, store, level } = environment
+  const { random, store, maxClusterVersion: clusterVersion } = environment
   const known = others.map((id) => {
-    const supports = peers.levelOf(id)
+    const supportedVersion = peers.maxClusterVersionOf(id)
     const contact = peers.of(id)
-    const heardMsAgo = contact === null ? null : environment.clock.now() - contact.heardMs
-    return { id, supports, agrees: supports, heardMsAgo }
+    const msSinceContact = contact === null ? null : environment.clock.now() - contact.lastContactMs
+    return { id, supportedVersion, agreedVersion: supportedVersion, msSinceContact }
   })
   const { to } = nextVersionUpgrade(
-    store.level,
-    { supports: level, agrees: level },
+    store.clusterVersion,
+    { supportedVersion: clusterVersion, agreedVersion: clusterVersion },
     known,
     directory,
     deadAfterMs,

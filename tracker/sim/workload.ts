@@ -57,10 +57,10 @@ const ID_MS = 60_000
 /** Minimum retry delay; the maximum is twice this. It is shorter than real clients' to cover more cases. */
 const RETRY_MS = 1000
 /** Number of attempts after which a request is abandoned. */
-const TRIES = 8
+const MAX_ATTEMPTS = 8
 /** Fraction of clients that hop, and the probability that one hops after a response. */
-const HOPPERS = 0.3
-const HOPS = 0.6
+const SWITCHING_CLIENTS = 0.3
+const SWITCHES = 0.6
 
 export class Client implements SimulatedClient {
   readonly number: number
@@ -70,7 +70,7 @@ export class Client implements SimulatedClient {
   private readonly infoHash: Uint8Array
   private readonly transfer: TransferCounter
   private readonly key: number
-  private readonly hops: boolean
+  private readonly switchesMembers: boolean
   private endpoint: Endpoint
   private state: State = 'absent'
   private member: number
@@ -79,12 +79,12 @@ export class Client implements SimulatedClient {
   private operation: Operation | null = null
   private request: Request | null = null
   private planned: PlannedAnnounce | null = null
-  private tries = 0
+  private attempts = 0
   private timer: Timer | null = null
   private stopping = false
   private requestCount = 0
   /** Number of successful responses. */
-  answered = 0
+  responded = 0
 
   constructor(world: WorkloadWorld, options: WorkloadOptions, number: number) {
     this.world = world
@@ -100,7 +100,7 @@ export class Client implements SimulatedClient {
     const address = v6 ? [0x0000002a, 0, 0, number << 24] : [0x1e | (number << 24)]
     this.endpoint = { family: v6 ? 6 : 4, address, port: 1000 + random.below(50_000) }
     this.member = random.pick(world.members())
-    this.hops = random.chance(HOPPERS)
+    this.switchesMembers = random.chance(SWITCHING_CLIENTS)
   }
 
   /** Starts the client. Its first request follows after a pause. */
@@ -109,7 +109,7 @@ export class Client implements SimulatedClient {
   }
 
   /** Stops starting new requests. The current one continues. */
-  rest(): void {
+  stopRequesting(): void {
     this.stopping = true
   }
 
@@ -127,7 +127,7 @@ export class Client implements SimulatedClient {
 
   private start(): void {
     const { random } = this
-    this.tries = 0
+    this.attempts = 0
     if (random.chance(0.4)) this.prepareRequest('scrape', null)
     else this.prepareRequest('announce', this.draw())
     this.transmit()
@@ -137,14 +137,14 @@ export class Client implements SimulatedClient {
    * Announces to another member immediately. The announce must take effect even if that member has not yet
    * applied the previous one.
    */
-  private hop(): void {
+  private switchMember(): void {
     const others = this.world.members().filter((number) => number !== this.member)
     if (this.stopping || others.length === 0) {
       this.next()
       return
     }
     this.member = this.random.pick(others)
-    this.tries = 0
+    this.attempts = 0
     this.prepareRequest('announce', this.draw(true))
     this.transmit()
   }
@@ -185,7 +185,7 @@ export class Client implements SimulatedClient {
     const hashes =
       kind === 'scrape' ? this.random.shuffle([...this.o.infoHashes]).slice(0, 2) : [this.infoHash]
     this.planned = planned
-    this.operation = checkers.asks({
+    this.operation = checkers.registerRequest({
       transaction: transactionOf(this.number, ++this.requestCount),
       kind,
       swarms: hashes.map(firstWord),
@@ -203,7 +203,7 @@ export class Client implements SimulatedClient {
             connectionId: 0n,
             transactionId,
             infoHash: this.infoHash,
-            ...this.transfer.say(planned.event, this.world.clock.now()),
+            ...this.transfer.nextTotals(planned.event, this.world.clock.now()),
             peerId: this.transfer.peerId,
             left: planned.left,
             event: planned.event,
@@ -220,23 +220,23 @@ export class Client implements SimulatedClient {
     const { clock } = this.world
     const { operation } = this
     if (operation === null) return
-    if (this.tries === TRIES) {
-      this.giveUp()
+    if (this.attempts === MAX_ATTEMPTS) {
+      this.abandon()
       return
     }
     // Try each member twice, because a lost response is as likely as a dead member.
-    if (this.tries > 0 && this.tries % 2 === 0) this.nextMember()
+    if (this.attempts > 0 && this.attempts % 2 === 0) this.nextMember()
     const known = clock.now() - this.idMs < ID_MS
     const request: Request = known
       ? ({ ...this.request!, connectionId: this.id } as Request)
       : { kind: 'connect', transactionId: operation.transaction }
     this.world.send(this.number, this.member, this.endpoint, encodeRequest(request))
-    this.tries++
+    this.attempts++
     const wait = RETRY_MS * (1 + this.random.unit())
     this.timer = clock.after(wait, () => this.transmit())
   }
 
-  private giveUp(): void {
+  private abandon(): void {
     if (this.planned !== null) this.state = 'unknown'
     this.operation = null
     this.nextMember()
@@ -260,7 +260,7 @@ export class Client implements SimulatedClient {
         this.id = response.connectionId
         this.idMs = world.clock.now()
         this.member = member
-        this.tries = 0
+        this.attempts = 0
         this.transmit()
         return
       case 'error':
@@ -270,12 +270,12 @@ export class Client implements SimulatedClient {
         break
       default:
         if (this.planned !== null) this.state = this.planned.to
-        if (this.planned !== null) this.transfer.heard()
+        if (this.planned !== null) this.transfer.acknowledge()
         this.member = member
-        this.answered++
+        this.responded++
     }
     this.operation = null
-    if (this.hops && this.random.chance(HOPS)) this.hop()
+    if (this.switchesMembers && this.random.chance(SWITCHES)) this.switchMember()
     else this.next()
   }
 }

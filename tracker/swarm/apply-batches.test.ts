@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Apply } from './machine/apply.ts'
+import { EntryApplier } from './machine/apply.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from './entries/entry.ts'
 import { allocate, C_BATCHES, limitsFor } from './table/layout.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
@@ -15,9 +15,9 @@ test('applies the next batch and ignores duplicates and gaps across number wrapa
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
   const taken: number[] = []
-  const log = new Apply(store, {
-    part() {},
-    batch: (_member, _incarnation, number, yes) => yes && taken.push(number),
+  const log = new EntryApplier(store, {
+    onPart() {},
+    onBatch: (_member, _incarnation, number, yes) => yes && taken.push(number),
   })
   const clusterId = 'c'.repeat(32)
   log.apply(

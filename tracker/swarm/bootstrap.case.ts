@@ -1,15 +1,15 @@
 // Creates a table bootstrapped at the newest cluster version, with its state machine. For tests and fuzzers.
 
-import { Apply } from './machine/apply.ts'
+import { EntryApplier } from './machine/apply.ts'
 import { bootstrapEntry } from './entries/entry.ts'
 import { allocate, type Limits } from './table/layout.ts'
 import { MAX_CLUSTER_VERSION } from './table/cluster-version.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 import { Store } from './table/store.ts'
 
-export function bootstrappedTable(limits: Limits): { readonly store: Store; readonly apply: Apply } {
+export function bootstrappedTable(limits: Limits): { readonly store: Store; readonly apply: EntryApplier } {
   const store = new Store(allocate(limits, true))
-  const apply = new Apply(store, { part: () => {}, batch: () => {} })
+  const apply = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
   const keys = { hashSeed: 1, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
   const bootstrap = {
     clusterId: 'b'.repeat(32),

@@ -27,9 +27,9 @@ import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { type AccessOperation, ALLOW, DENY } from './table/access.ts'
 import { Announcer } from './queries/announce.ts'
-import { Apply } from './machine/apply.ts'
+import { EntryApplier } from './machine/apply.ts'
 import {
-  AWAY,
+  CLOSE_ALL_SOCKETS,
   COMPLETED,
   DETAILS,
   HAS_PASSKEY,
@@ -96,12 +96,12 @@ function record(kind: number, line: Line): Int32Array {
   return words
 }
 
-const countedOf = (c: Credential): string =>
+const formatTotals = (c: Credential): string =>
   `${c.name} peers=${c.peers} announces=${c.announces} down=${c.downloadedBytes} up=${c.uploadedBytes}`
 
 class World {
   private store!: Store
-  private apply!: Apply
+  private apply!: EntryApplier
   private announcer!: Announcer
   /** Last batch number of each member incarnation. */
   private batches = new Map<string, number>()
@@ -133,7 +133,7 @@ class World {
         this.apply.apply(revokeEntry({ kind: 'passkey', name: c.words[0]! }))
         return ''
       case 'counted':
-        return credentialsOf(this.store, 'passkey').map(countedOf).join('\n')
+        return credentialsOf(this.store, 'passkey').map(formatTotals).join('\n')
       case 'scrape':
         return c.words.map((swarm) => `${swarm} ${this.counts(swarm)}`).join('\n')
       case 'allow':
@@ -159,7 +159,7 @@ class World {
     }
     const interval = integerOption(c, 'interval', 1800)
     this.store = new Store(allocate(limits, true))
-    this.apply = new Apply(this.store, { part: () => {}, batch: () => {} })
+    this.apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
     this.announcer = new Announcer(this.store, 1)
     this.batches = new Map()
     this.self = { id: 7, incarnation: 1 }
@@ -212,7 +212,7 @@ class World {
     const writer = this.begin()
     writer.addPublications(0, [publicationRecord(new Uint8Array(hashOf(swarm).buffer), metadata)], 1)
     this.apply.apply(batchEntry(this.timeMs, [writer.bytes()]))
-    return this.counted(before)
+    return this.counterChanges(before)
   }
 
   private published(swarm: string): string {
@@ -224,7 +224,7 @@ class World {
     return `"${name}" size=${sizeBytes} files=${filesCount} at=${publishedSeconds}${more}`
   }
 
-  private counted(before: ReturnType<Store['counters']>): string {
+  private counterChanges(before: ReturnType<Store['counters']>): string {
     return Object.entries(this.store.counters())
       .filter(([name, n]) => n !== before[name as keyof typeof before])
       .map(([name, n]) => `${name}=${n - before[name as keyof typeof before]}`)
@@ -245,19 +245,19 @@ class World {
     const refreshes: number[] = []
     const swarms = new Set<string>()
     for (const text of c.input.split('\n').filter((l) => l !== '')) {
-      if (text === 'away') changes.push(new Int32Array(WORDS).fill(AWAY, 0, 1))
+      if (text === 'away') changes.push(new Int32Array(WORDS).fill(CLOSE_ALL_SOCKETS, 0, 1))
       if (text === 'away') continue
       const [kind, swarm, address, ...rest] = text.split(' ') as [string, string, string]
       swarms.add(swarm)
       const words = this.withPasskey(record(kind === 'leave' ? LEAVE : PUT, { swarm, address, rest }), rest)
       if (kind !== 'touch') changes.push(words)
       else if (this.announcer.announce(words, 0, 0, 1, new Uint16Array(900), 0) === 1)
-        refreshes.push(this.announcer.touch)
+        refreshes.push(this.announcer.refreshWord)
     }
     for (const s of swarms) this.names.add(s)
     this.entry(this.timeMs, changes, refreshes)
     const shown = swarms.size > 0 ? [...swarms] : [...this.names]
-    return [...shown.map((s) => `${s} ${this.counts(s)}`), this.counted(before)]
+    return [...shown.map((s) => `${s} ${this.counts(s)}`), this.counterChanges(before)]
       .filter((l) => l !== '')
       .join('\n')
   }
@@ -279,7 +279,7 @@ class World {
       words.set(record, i * WORDS)
     })
     writer.addChanges(0, { words, at: (n) => n * WORDS }, 0, changes.length)
-    if (refreshes.length > 0) writer.addTouches(0, Int32Array.from(refreshes), refreshes.length)
+    if (refreshes.length > 0) writer.addRefreshes(0, Int32Array.from(refreshes), refreshes.length)
     this.apply.apply(batchEntry(timeMs, [writer.bytes()]))
   }
 
@@ -296,13 +296,13 @@ class World {
   private announceBrowser(c: Case, words: Int32Array): string {
     const self = { id: integerOption(c, 'member', 7), incarnation: integerOption(c, 'life', 1) }
     const a = new WebAnnouncer(this.store, 1, self)
-    const what = a.ask(words, integerOption(c, 'want', 10))
+    const what = a.announce(words, integerOption(c, 'want', 10))
     if (what >= 2) return DECISION_NAMES[what]!
-    const found = Array.from({ length: a.found }, (_, i) => {
+    const found = Array.from({ length: a.peerCount }, (_, i) => {
       const name = Buffer.from(a.peerIds.subarray(i * 20 + 1, i * 20 + 20))
         .toString()
         .replace(/\0+$/, '')
-      const bits = [...Array(16).keys()].map((bit) => a.homes[i]! & (1 << bit)).filter((bit) => bit !== 0)
+      const bits = [...Array(16).keys()].map((bit) => a.owners[i]! & (1 << bit)).filter((bit) => bit !== 0)
       return `@${name} at ${bits.map((bit) => memberAt(this.store, bit)).join()}`
     })
     return [`${DECISION_NAMES[what]} seeders=${a.seeders} leechers=${a.leechers}`, ...found.sort()].join('\n')

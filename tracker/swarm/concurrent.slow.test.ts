@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
-import { Apply } from './machine/apply.ts'
+import { EntryApplier } from './machine/apply.ts'
 import { LEAVE, PUT, SEEDER } from './table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from './entries/entry.ts'
 import { allocate, limitsFor, type StoreBuffers } from './table/layout.ts'
@@ -46,7 +46,7 @@ async function race(ordered: boolean): Promise<void> {
   const limits = limitsFor(32 << 20, false)
   const buffers: StoreBuffers = allocate(limits, ordered)
   const store = new Store(buffers)
-  const apply = new Apply(store, { part: () => {}, batch: () => {} })
+  const apply = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
   const idKey = [1, 2] as const
   apply.apply(
     bootstrapEntry({

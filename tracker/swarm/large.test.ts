@@ -20,11 +20,11 @@ function refreshAt(unit: number, units: number): number {
   const announcer = new Announcer(store, 1)
   const announce = (): number => announcer.announce(record, 0, 0, 1, new Uint16Array(0), 0)
   assert.equal(announce(), REFRESH)
-  apply.table.touch(announcer.touch ^ (1 << 31))
+  apply.table.refresh(announcer.refreshWord ^ (1 << 31))
   assert.equal(announce(), REFRESH, 'the refresh word of another peer is ignored')
-  apply.table.touch(announcer.touch)
+  apply.table.refresh(announcer.refreshWord)
   assert.equal(announce(), NONE, `unit ${unit} of ${units}`)
-  return announcer.touch
+  return announcer.refreshWord
 }
 
 test('a refresh reaches its peer in every quarter of the largest table', () => {

@@ -13,7 +13,7 @@ export type ModelPeer = {
   readonly peerId: string
 }
 /** `homes` holds the member incarnations that have a socket of this browser, as `member/incarnation`. */
-type ModelBrowser = { seeder: boolean; readonly homes: Set<string> }
+type ModelBrowser = { seeder: boolean; readonly owners: Set<string> }
 export type ModelSwarm = {
   readonly peers: Map<string, ModelPeer>
   readonly browsers: Map<string, ModelBrowser>
@@ -27,7 +27,7 @@ export class Model {
    * The cluster version. From version 2 on, a client that keeps its address and changes its port counts as
    * moved.
    */
-  level = 1
+  clusterVersion = 1
 
   /** True if an announce must be committed, false if it only refreshes the peer. */
   isChange(
@@ -90,42 +90,42 @@ export class Model {
     const swarm = this.swarm(hash)
     const old = swarm.browsers.get(peerId)
     if (seeder && old?.seeder !== true && (old !== undefined || event)) swarm.completed++
-    swarm.browsers.set(peerId, { seeder, homes: new Set([...(old?.homes ?? []), owner]) })
+    swarm.browsers.set(peerId, { seeder, owners: new Set([...(old?.owners ?? []), owner]) })
   }
 
   leaveBrowser(hash: string, peerId: string, owner: string): void {
     const browsers = this.swarms.get(hash)?.browsers
     const browser = browsers?.get(peerId)
-    browser?.homes.delete(owner)
-    if (browser?.homes.size === 0) browsers!.delete(peerId)
+    browser?.owners.delete(owner)
+    if (browser?.owners.size === 0) browsers!.delete(peerId)
   }
 
   /** Removes all sockets of a member incarnation. */
-  endHome(owner: string): void {
+  removeOwner(owner: string): void {
     for (const [hash, { browsers }] of this.swarms)
       for (const peerId of [...browsers.keys()]) this.leaveBrowser(hash, peerId, owner)
   }
 
   leave(hash: string, address: string, v6: boolean, tag: number): void {
     const peers = this.swarms.get(hash)?.peers
-    if (peers === undefined || peers.delete(address) || this.level < 2 || tag === 0) return
+    if (peers === undefined || peers.delete(address) || this.clusterVersion < 2 || tag === 0) return
     for (const [key, peer] of peers)
       if (peer.tag === tag && peer.v6 === v6 && this.moved(key, address)) peers.delete(key)
   }
 
   private moved(from: string, to: string): boolean {
-    return portOf(from) === portOf(to) || (this.level >= 2 && hostOf(from) === hostOf(to))
+    return portOf(from) === portOf(to) || (this.clusterVersion >= 2 && hostOf(from) === hostOf(to))
   }
 
-  touch(hash: string, address: string): void {
+  refreshWord(hash: string, address: string): void {
     const peer = this.swarms.get(hash)?.peers.get(address)
     if (peer !== undefined) peer.bucket = this.bucket
   }
 
-  expire(lifeBuckets: number): void {
+  expire(lifetimeBuckets: number): void {
     for (const swarm of this.swarms.values())
       for (const [key, peer] of swarm.peers)
-        if (this.bucket - peer.bucket > lifeBuckets) swarm.peers.delete(key)
+        if (this.bucket - peer.bucket > lifetimeBuckets) swarm.peers.delete(key)
   }
 
   /**

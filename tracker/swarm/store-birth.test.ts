@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Apply } from './machine/apply.ts'
+import { EntryApplier } from './machine/apply.ts'
 import { bootstrapEntry } from './entries/entry.ts'
 import { allocate, limitsFor } from './table/layout.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
@@ -12,7 +12,7 @@ test('a view created before bootstrap computes the same hashes as one created af
   const limits = limitsFor(16 * 1024 * 1024, false)
   const buffers = allocate(limits, true)
   const early = new Store(buffers)
-  const log = new Apply(new Store(buffers), { part() {}, batch() {} })
+  const log = new EntryApplier(new Store(buffers), { onPart() {}, onBatch() {} })
   const clusterId = 'c'.repeat(32)
   log.apply(
     bootstrapEntry({ clusterId, hashSeed: 77, idKey: [1, 2], limits, settings: DEFAULT_SETTINGS, level: 1 }),

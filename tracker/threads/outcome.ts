@@ -34,7 +34,7 @@ export class OutcomeRing {
    */
   push(first: number, count: number, outcome: Outcome): boolean {
     const r = this.ring
-    if (r.room(WORDS) < WORDS) return false
+    if (r.freeWords(WORDS) < WORDS) return false
     r.push(first)
     r.push(count)
     r.push(outcome)
@@ -66,12 +66,12 @@ export class OutcomeRing {
     return this.ring.available() >= WORDS
   }
 
-  sleeping(yes: boolean): void {
-    this.ring.sleeping(yes)
+  setSleeping(yes: boolean): void {
+    this.ring.setSleeping(yes)
   }
 
-  takeSleeper(): boolean {
-    return this.ring.takeSleeper()
+  clearSleepFlag(): boolean {
+    return this.ring.clearSleepFlag()
   }
 
   /** The control words. A front end on the event loop waits on index 32 with `Atomics.waitAsync`. */

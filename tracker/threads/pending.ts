@@ -13,7 +13,7 @@ const SLEEP_MS = 1000
 export type PendingCommit = {
   readonly sinceMs: number
   /** True once the request has timed out. Its slot stays occupied until the outcome arrives. */
-  late: boolean
+  timedOut: boolean
 }
 
 export class PendingChanges<P extends PendingCommit> {
@@ -62,7 +62,7 @@ export class PendingChanges<P extends PendingCommit> {
    * Calls `drain` whenever outcomes arrive, for as long as changes are pending. If `drain` returns true, it
    * is called again on the next event loop iteration.
    */
-  await(drain: () => boolean): void {
+  watchOutcomes(drain: () => boolean): void {
     if (this.asleep || this.size === 0) return
     this.asleep = true
     const wake = (): void => {
@@ -70,7 +70,7 @@ export class PendingChanges<P extends PendingCommit> {
       if (drain()) {
         this.asleep = true
         setImmediate(wake)
-      } else this.await(drain)
+      } else this.watchOutcomes(drain)
     }
     const wait = this.sleep() ? Atomics.waitAsync(this.outcomes.control, 32, 1, SLEEP_MS) : null
     if (wait?.async) void wait.value.then(wake)
@@ -79,9 +79,9 @@ export class PendingChanges<P extends PendingCommit> {
 
   /** Sets the sleep flag. Returns false, and clears it again, if outcomes are already available. */
   private sleep(): boolean {
-    this.outcomes.sleeping(true)
+    this.outcomes.setSleeping(true)
     if (!this.outcomes.available()) return true
-    this.outcomes.sleeping(false)
+    this.outcomes.setSleeping(false)
     return false
   }
 
@@ -106,13 +106,13 @@ export class PendingChanges<P extends PendingCommit> {
   }
 
   /** Calls `giveUp` once for each change that has waited longer than `waitMs`. */
-  late(nowMs: number, waitMs: number, giveUp: (change: P) => void): void {
+  timedOut(nowMs: number, waitMs: number, giveUp: (change: P) => void): void {
     const { changes } = this
     for (let n = this.oldest; n !== changes.tail; n = (n + 1) | 0) {
       const change = this.get(n)
-      if (change === null || change.late) continue
+      if (change === null || change.timedOut) continue
       if (nowMs - change.sinceMs <= waitMs) return
-      change.late = true
+      change.timedOut = true
       giveUp(change)
     }
   }

@@ -6,7 +6,7 @@ export type ProducerBuffers = {
   /** A `ChangeRing` of changes to commit. */
   readonly changes: SharedArrayBuffer
   /** A `WordRing` of refreshes, one word per refreshed peer. */
-  readonly touches: SharedArrayBuffer
+  readonly refreshes: SharedArrayBuffer
   /** An `OutcomeRing` with the outcomes of the changes. */
   readonly outcomes: SharedArrayBuffer
   /** Linux eventfd that wakes a front end blocked in poll(2), or -1 if it waits with Atomics.waitAsync. */
@@ -19,7 +19,7 @@ export type ProducerBuffers = {
  */
 export const producerBuffers = (maxPending: number, maxRefreshes: number, eventFd = -1): ProducerBuffers => ({
   changes: resident(changeRingBuffer(maxPending)),
-  touches: resident(ringBuffer(maxRefreshes)),
+  refreshes: resident(ringBuffer(maxRefreshes)),
   outcomes: resident(ringBuffer(Math.max(4096, maxPending * 4))),
   eventFd,
 })

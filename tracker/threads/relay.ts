@@ -1,9 +1,9 @@
 // Types of the messages between the WebSocket front end and the replica thread, which relays them to and from
 // other members. They use a dedicated message port.
 
-export type ToMember = { readonly to: number; readonly body: Uint8Array }
+export type OutgoingRelay = { readonly to: number; readonly body: Uint8Array }
 
-export type FromMembers =
+export type RelayEvent =
   /** This replica's identity, sent once when it becomes a member. */
   | { readonly kind: 'self'; readonly id: number; readonly incarnation: number }
   /** The currently reachable members, sent whenever the set changes. */

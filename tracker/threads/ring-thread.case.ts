@@ -20,7 +20,7 @@ const options = workerData as ConsumerOptions
 const { producer } = options
 const control = new Control(options.control)
 const changes = new ChangeRing(producer.changes)
-const touches = new WordRing(producer.touches)
+const refreshes = new WordRing(producer.refreshes)
 const outcomes = new OutcomeRing(producer.outcomes)
 const sums = new Int32Array(options.sums)
 const scratch = new Int32Array(64)
@@ -42,18 +42,18 @@ while (seen < options.changes || words < options.words) {
     while (!outcomes.push(first, n, (first & 1) === 0 ? APPLIED : REFUSED))
       throw new Error('outcome ring full')
     outcomes.publish()
-    if (outcomes.takeSleeper()) Atomics.notify(outcomes.control, 32)
+    if (outcomes.clearSleepFlag()) Atomics.notify(outcomes.control, 32)
   }
-  const m = touches.drain(scratch, 0, 7)
+  const m = refreshes.drain(scratch, 0, 7)
   for (let i = 0; i < m; i++) sums[1] = (Math.imul(sums[1]!, 31) + scratch[i]!) | 0
   words += m
   if (n + m > 0) continue
   const sleep = control.sleepReplica(1000)
-  if (changes.available() > 0 || touches.available() > 0) {
-    control.replicaAwake()
+  if (changes.available() > 0 || refreshes.available() > 0) {
+    control.clearReplicaSleepFlag()
     continue
   }
   if (sleep.async) await sleep.value
-  control.replicaAwake()
+  control.clearReplicaSleepFlag()
 }
 clearInterval(alive)

@@ -28,7 +28,7 @@ test('changes and words reach a second thread, and outcomes come back', async ()
     })
   })
   const changes = new ChangeRing(producer.changes)
-  const touches = new WordRing(producer.touches)
+  const refreshes = new WordRing(producer.refreshes)
   const outcomes = new OutcomeRing(producer.outcomes)
   let freed = 0
   let pushed = 0
@@ -51,24 +51,24 @@ test('changes and words reach a second thread, and outcomes come back', async ()
       changes.tail++
       busy = true
     }
-    while (pushed < WORDS && touches.room(1) > 0) {
-      touches.push(pushed)
+    while (pushed < WORDS && refreshes.freeWords(1) > 0) {
+      refreshes.push(pushed)
       wordSum = (Math.imul(wordSum, 31) + pushed) | 0
       pushed++
       busy = true
     }
     changes.publish()
-    touches.publish()
+    refreshes.publish()
     shared.wakeReplica()
     const before = freed
     expectOutcomes()
     if (busy || freed > before) continue
-    outcomes.sleeping(true)
+    outcomes.setSleeping(true)
     if (!outcomes.available()) {
       const sleep = Atomics.waitAsync(outcomes.control, 32, 1, 5)
       if (sleep.async) await sleep.value
     }
-    outcomes.sleeping(false)
+    outcomes.setSleeping(false)
   }
   assert.equal(await ended, 0)
   assert.deepEqual([...new Int32Array(sums)], [changeSum, wordSum])
@@ -81,7 +81,7 @@ test('positions wrap at 2^32 without a gap', () => {
   const consumer = new WordRing(buffer)
   const out = new Int32Array(8)
   for (let round = 0; round < 20; round++) {
-    assert.equal(producer.room(8), 8)
+    assert.equal(producer.freeWords(8), 8)
     for (let i = 0; i < 5; i++) producer.push(round * 5 + i)
     assert.equal(consumer.available(), 0, 'nothing is seen before it is published')
     producer.publish()
@@ -106,7 +106,7 @@ test('positions wrap at 2^32 without a gap', () => {
 test('a full ring reports no room, and sizes that are not a power of two are rejected', () => {
   const ring = new WordRing(ringBuffer(4))
   for (let i = 0; i < 4; i++) ring.push(i)
-  assert.equal(ring.room(1), 0)
+  assert.equal(ring.freeWords(1), 0)
   const outcomes = new OutcomeRing(ringBuffer(8))
   assert.deepEqual(
     [0, 1, 2].map((n) => outcomes.push(n, 1, APPLIED)),
@@ -119,7 +119,7 @@ test('a full ring reports no room, and sizes that are not a power of two are rej
 test('reads need a lease and the serving state; responses to committed changes are also allowed while stopping', () => {
   const control = new Control(controlBuffer())
   control.setLeaseUntil(1000)
-  const may = (now: number) => [control.mayAnswer(now), control.mayRelease(now)]
+  const may = (now: number) => [control.canServeReads(now), control.canSendCommitted(now)]
   assert.deepEqual(may(1), [false, false], 'starting')
   control.setState(SERVING)
   assert.deepEqual(may(999), [true, true])

@@ -28,13 +28,13 @@ export class WordRing {
   declare readonly mask: number
   head = 0
   tail = 0
-  private headSeen = 0
+  private cachedHead = 0
 
   constructor(buffer: SharedArrayBuffer) {
     this.control = new Int32Array(buffer, 0, CONTROL_BYTES / 4)
     this.words = new Int32Array(buffer, CONTROL_BYTES)
     this.mask = this.words.length - 1
-    this.head = this.headSeen = Atomics.load(this.control, HEAD)
+    this.head = this.cachedHead = Atomics.load(this.control, HEAD)
     this.tail = Atomics.load(this.control, TAIL)
   }
 
@@ -42,11 +42,11 @@ export class WordRing {
    * Producer: returns the number of free words. Reads the shared head only if the cached value shows fewer
    * than `need`.
    */
-  room(need: number): number {
-    let free = this.words.length - ((this.tail - this.headSeen) | 0)
+  freeWords(need: number): number {
+    let free = this.words.length - ((this.tail - this.cachedHead) | 0)
     if (free < need) {
-      this.headSeen = Atomics.load(this.control, HEAD)
-      free = this.words.length - ((this.tail - this.headSeen) | 0)
+      this.cachedHead = Atomics.load(this.control, HEAD)
+      free = this.words.length - ((this.tail - this.cachedHead) | 0)
     }
     return free
   }
@@ -81,14 +81,14 @@ export class WordRing {
   }
 
   /** Consumer: sets or clears the sleep flag. After setting it, check `available` once more. */
-  sleeping(yes: boolean): void {
+  setSleeping(yes: boolean): void {
     Atomics.store(this.control, SLEEPING, yes ? 1 : 0)
   }
 
   /**
    * Producer: clears the sleep flag and returns true if it was set. The caller must then wake the consumer.
    */
-  takeSleeper(): boolean {
+  clearSleepFlag(): boolean {
     return Atomics.load(this.control, SLEEPING) === 1 && Atomics.exchange(this.control, SLEEPING, 0) === 1
   }
 }

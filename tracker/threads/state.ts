@@ -15,14 +15,14 @@ const STATE = 0
 const INTERVAL_SECONDS = 1
 const ID_GRACE_WINDOWS = 2
 const DISK_FULL = 3
-const REPLICA_SLEEPS = 16
+const REPLICA_SLEEPING = 16
 const LEASE_UNTIL_MS = 8 // a float64 in words 8 and 9
 const PAUSED = 24
 /** Number of this member's current leadership period, or 0 if it is not the leader. */
 const TENURE = 20
 /** Two float64 values for each recent leadership period: its start time and its lease expiry. */
 const TENURES = 32
-const TENURES_KEPT = 4
+const MAX_TENURES = 4
 
 export const controlBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024)
 
@@ -30,7 +30,7 @@ export const controlBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024
 export const monotonicMs = (): number => Number(process.hrtime.bigint() / 1000n) / 1000
 
 /** Returns the index of a leadership period's two floats. */
-const tenureAt = (tenure: number): number => TENURES / 2 + (tenure % TENURES_KEPT) * 2
+const tenureAt = (tenure: number): number => TENURES / 2 + (tenure % MAX_TENURES) * 2
 
 export class Control {
   private readonly words: Int32Array<SharedArrayBuffer>
@@ -62,7 +62,7 @@ export class Control {
   /**
    * Returns true if refreshes and scrapes may be served now. Checked before each batch of responses is sent.
    */
-  mayAnswer(nowMs: number): boolean {
+  canServeReads(nowMs: number): boolean {
     return Atomics.load(this.words, STATE) === SERVING && nowMs < this.floats[LEASE_UNTIL_MS / 2]!
   }
 
@@ -70,7 +70,7 @@ export class Control {
    * Returns true if the response to a committed change may be sent now. Unlike `mayAnswer`, this also holds
    * while stopping.
    */
-  mayRelease(nowMs: number): boolean {
+  canSendCommitted(nowMs: number): boolean {
     const state = Atomics.load(this.words, STATE)
     return (state === SERVING || state === STOPPING) && nowMs < this.floats[LEASE_UNTIL_MS / 2]!
   }
@@ -80,7 +80,7 @@ export class Control {
    * thread only). Each period has its own slot, so a reader never combines one period's start with another's
    * lease.
    */
-  setReign(sinceMs: number, untilMs: number): void {
+  setTenure(sinceMs: number, untilMs: number): void {
     const { words, floats } = this
     const tenure = Atomics.load(words, TENURE)
     const at = tenureAt(tenure)
@@ -100,7 +100,7 @@ export class Control {
   }
 
   /** Returns the start of this member's leadership if its lease is valid now, otherwise Infinity. */
-  leadsSince(nowMs: number): number {
+  leaderSinceMs(nowMs: number): number {
     const { words, floats } = this
     const tenure = Atomics.load(words, TENURE)
     if (tenure === 0) return Number.POSITIVE_INFINITY
@@ -142,13 +142,13 @@ export class Control {
    * it.
    */
   sleepReplica(timeoutMs: number): { async: boolean; value: Promise<string> | string } {
-    Atomics.store(this.words, REPLICA_SLEEPS, 1)
-    return Atomics.waitAsync(this.words, REPLICA_SLEEPS, 1, timeoutMs)
+    Atomics.store(this.words, REPLICA_SLEEPING, 1)
+    return Atomics.waitAsync(this.words, REPLICA_SLEEPING, 1, timeoutMs)
   }
 
   /** Clears the sleep flag, so that producers skip the wakeup (replica thread only). */
-  replicaAwake(): void {
-    Atomics.store(this.words, REPLICA_SLEEPS, 0)
+  clearReplicaSleepFlag(): void {
+    Atomics.store(this.words, REPLICA_SLEEPING, 0)
   }
 
   /** Blocks the replica thread for `forMs`, or until `goOn` is called. */
@@ -157,16 +157,16 @@ export class Control {
   }
 
   /** Ends a pause. Called from another thread. */
-  goOn(): void {
+  resume(): void {
     Atomics.notify(this.words, PAUSED)
   }
 
   /** Wakes the replica thread if it is asleep. A front end calls this after publishing to a ring. */
   wakeReplica(): void {
     if (
-      Atomics.load(this.words, REPLICA_SLEEPS) === 1 &&
-      Atomics.exchange(this.words, REPLICA_SLEEPS, 0) === 1
+      Atomics.load(this.words, REPLICA_SLEEPING) === 1 &&
+      Atomics.exchange(this.words, REPLICA_SLEEPING, 0) === 1
     )
-      Atomics.notify(this.words, REPLICA_SLEEPS)
+      Atomics.notify(this.words, REPLICA_SLEEPING)
   }
 }

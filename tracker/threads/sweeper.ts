@@ -5,7 +5,7 @@
 const IDLE_MS = 1000
 
 export class Sweeper {
-  private readonly everyMs: number
+  private readonly intervalMs: number
   private readonly sweep: () => boolean
   private timer: NodeJS.Timeout | undefined
   private idle = false
@@ -13,10 +13,10 @@ export class Sweeper {
   private emptySweeps = 0
 
   /** `sweep` returns true if there are clients. The timer does not keep the process alive. */
-  constructor(everyMs: number, sweep: () => boolean) {
-    this.everyMs = everyMs
+  constructor(intervalMs: number, sweep: () => boolean) {
+    this.intervalMs = intervalMs
     this.sweep = sweep
-    this.pace(false)
+    this.reschedule(false)
   }
 
   /**
@@ -25,7 +25,7 @@ export class Sweeper {
   wake(): void {
     this.emptySweeps = 0
     if (!this.idle) return
-    this.pace(false)
+    this.reschedule(false)
     this.sweep()
   }
 
@@ -34,15 +34,15 @@ export class Sweeper {
     this.idle = false
   }
 
-  private pace(idle: boolean): void {
+  private reschedule(idle: boolean): void {
     clearInterval(this.timer)
     this.idle = idle
-    this.timer = setInterval(() => this.tick(), idle ? IDLE_MS : this.everyMs).unref()
+    this.timer = setInterval(() => this.tick(), idle ? IDLE_MS : this.intervalMs).unref()
   }
 
   private tick(): void {
     this.emptySweeps = this.sweep() ? 0 : this.emptySweeps + 1
-    const idle = this.emptySweeps * this.everyMs >= IDLE_MS
-    if (idle !== this.idle) this.pace(idle)
+    const idle = this.emptySweeps * this.intervalMs >= IDLE_MS
+    if (idle !== this.idle) this.reschedule(idle)
   }
 }

@@ -9,7 +9,7 @@ import { Gate } from '@skep/tracker/frontend/auth/authenticator.ts'
 import { encodePasskey, keySecret } from '@skep/tracker/frontend/auth/passkey.ts'
 import { ADMITTED } from '@skep/tracker/frontend/auth/rejections.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
-import { Apply } from '@skep/tracker/swarm/machine/apply.ts'
+import { EntryApplier } from '@skep/tracker/swarm/machine/apply.ts'
 import { addEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
 import { credentialKeys, credentialsOf } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { bootstrapEntry, settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
@@ -31,7 +31,7 @@ const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest(
 function cluster(): { store: Store; passkeys: string[]; key: Parameters<typeof signedUrlData>[0] } {
   const limits = limitsFor(1 << 20, false)
   const store = new Store(allocate(limits, true))
-  const log = new Apply(store, { part: () => {}, batch: () => {} })
+  const log = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
   const ids = { clusterId: '00112233445566778899aabbccddeeff', hashSeed: 1, idKey: [1, 2] as const }
   const settings = { ...DEFAULT_SETTINGS, passkeys: 'required' as const }
   log.apply(bootstrapEntry({ ...ids, limits, settings, hashKey: [1, 2, 3, 4], level: MAX_CLUSTER_VERSION }))

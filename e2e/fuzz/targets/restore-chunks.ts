@@ -66,12 +66,12 @@ export function restoreChunkTarget(): FuzzTarget {
   return target('sheets of a restore', (random, keep) => {
     const chunk = mutate(random)
     keep(new Uint8Array(chunk.buffer, 0, chunk.length * 4))
-    if (new RestoreChunkValidator().fault(chunk) !== null) return
+    if (new RestoreChunkValidator().validate(chunk) !== null) return
     apply.apply(restoreChunkEntry(RESTORE, 0, chunk), 1)
     apply.apply(replaceEntry(RESTORE, 1, false), 2)
     const reader = new RestoreChunkValidator()
     for (const own of restoreChunksOf(store)) {
-      const error = reader.fault(own)
+      const error = reader.validate(own)
       if (error !== null) throw new Error(`the table writes what it would not read: ${error}`)
     }
   })

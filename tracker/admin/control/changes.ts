@@ -8,7 +8,7 @@ import {
   type AnyList,
   DENIED_NETWORKS,
   deniedNetworks,
-  NETWORKS_FROM,
+  DENIED_NETWORKS_MIN_VERSION,
   networksState,
 } from '../../swarm/table/networks.ts'
 import { type Settings, settingsAt, validateSettings } from '../../swarm/table/settings.ts'
@@ -85,12 +85,12 @@ export function changesOf(
         const problem = validateSettings({ ...store.settings, ...change })
         if (problem !== null) return { kind: 'invalid', why: problem }
         if (Object.keys(change).length === 0) return { kind: 'done' }
-        const known = settingsAt(store.level, change)
+        const known = settingsAt(store.clusterVersion, change)
         const unsupported = Object.keys(change).find(
           (key) => known[key as keyof Settings] !== change[key as keyof Settings],
         )
         if (unsupported !== undefined)
-          return { kind: 'refused', why: `${unsupported}: ${clusterVersionTooLow(store.level)}` }
+          return { kind: 'refused', why: `${unsupported}: ${clusterVersionTooLow(store.clusterVersion)}` }
         return await commit(settingsEntry(change))
       }),
     access: (list) => stateOf(store, list),
@@ -107,7 +107,7 @@ export function changesOf(
             why: `the list is at revision ${before.revision}, not the expected revision ${expectedRevision}`,
           }
         if (list === DENIED_NETWORKS) {
-          if (store.level < NETWORKS_FROM) return { kind: 'refused', why: clusterVersionTooLow(store.level) }
+          if (store.clusterVersion < DENIED_NETWORKS_MIN_VERSION) return { kind: 'refused', why: clusterVersionTooLow(store.clusterVersion) }
           const more = operation === 'replace' ? 0 : before.entries
           if (more + hashes.length / 20 > MAX_DENIED_NETWORKS && operation !== 'remove')
             return { kind: 'full', why: `at most ${MAX_DENIED_NETWORKS} networks can be denied` }

@@ -18,7 +18,7 @@ import {
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { controlToken } from '../keys/network-key.ts'
 import { ALLOW } from '../../swarm/table/access.ts'
-import { Apply } from '../../swarm/machine/apply.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
@@ -40,7 +40,7 @@ const HASH = Buffer.alloc(20, 7)
 async function world(t: TestContext) {
   const limits = { ...limitsFor(16 * 1024 * 1024, false), access: 10 }
   const store = new Store(allocate(limits, true))
-  const log = new Apply(store, { part() {}, batch() {} })
+  const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
   log.apply(
     bootstrapEntry({
       clusterId: 'c'.repeat(32),
@@ -76,7 +76,7 @@ async function world(t: TestContext) {
       told.faults.push(fault)
       return true
     },
-    async ownFault(fault: unknown) {
+    async injectLocalFault(fault: unknown) {
       told.faults.push(fault)
       return true
     },
@@ -289,7 +289,7 @@ test('access lists support replace, add, remove and off, with revision and capac
 test('concurrent changes are serialized', async () => {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
-  const log = new Apply(store, { part() {}, batch() {} })
+  const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
   let inFlight = 0
   const changes = changesOf(store, async (entry) => {
     assert.equal(++inFlight, 1, 'changes must not overlap')

@@ -13,7 +13,7 @@ import {
   validateCredential,
 } from '../../swarm/credentials/credential-entry.ts'
 import {
-  CREDENTIALS_FROM,
+  CREDENTIALS_MIN_VERSION,
   type Credential,
   type CredentialKind,
   type CredentialPage,
@@ -156,8 +156,8 @@ export class Credentials {
   }
 
   private versionError(): ChangeFailure | null {
-    const { level } = this.dependencies.store
-    return level >= CREDENTIALS_FROM ? null : { kind: 'refused', why: clusterVersionTooLow(level) }
+    const { clusterVersion } = this.dependencies.store
+    return clusterVersion >= CREDENTIALS_MIN_VERSION ? null : { kind: 'refused', why: clusterVersionTooLow(clusterVersion) }
   }
 }
 

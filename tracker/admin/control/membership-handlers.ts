@@ -9,7 +9,7 @@ import { notLeaderMessage } from '../../replica/membership/requests.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
-export type MemberCalls = Pick<ReplicaHandle, 'members' | 'events' | 'fault' | 'ownFault' | 'status'>
+export type MemberCalls = Pick<ReplicaHandle, 'members' | 'events' | 'fault' | 'injectLocalFault' | 'status'>
 
 type Calls = Pick<
   ServiceImpl<typeof Cluster>,
@@ -29,22 +29,22 @@ const CUTS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
 /** Returns the handlers. `replica` throws the client-facing error if the replica is not a member yet. */
 export function memberCalls(replica: () => MemberCalls): Calls {
   const asked = async (request: Parameters<MemberCalls['members']>[0]): Promise<{ message: string }> => {
-    const { ok, sentence, again } = await replica().members(request)
-    if (ok) return { message: sentence }
-    throw new ConnectError(sentence, again ? Code.Unavailable : Code.FailedPrecondition)
+    const { ok, message, retryable } = await replica().members(request)
+    if (ok) return { message }
+    throw new ConnectError(message, retryable ? Code.Unavailable : Code.FailedPrecondition)
   }
   return {
-    promoteMembers: ({ members }) => asked({ kind: 'promote', who: requireMembers(members) }),
-    demoteMembers: ({ members }) => asked({ kind: 'demote', who: requireMembers(members) }),
-    removeMember: ({ member }) => asked({ kind: 'remove', who: requireMembers([member])[0]! }),
+    promoteMembers: ({ members }) => asked({ kind: 'promote', target: requireMembers(members) }),
+    demoteMembers: ({ members }) => asked({ kind: 'demote', target: requireMembers(members) }),
+    removeMember: ({ member }) => asked({ kind: 'remove', target: requireMembers([member])[0]! }),
     transferLeadership: ({ member }) => asked({ kind: 'transfer', to: member }),
     async *events({ since, follow }, { signal }) {
       let seen = Number(since)
       do {
-        for (const { number, at, kind, term, member, name, called, detail } of await replica().events(seen)) {
+        for (const { number, at, kind, term, member, name, memberNumber, detail } of await replica().events(seen)) {
           seen = number
           const ids = { number: BigInt(number), term: BigInt(term), memberId: BigInt(member) }
-          yield { ...ids, at, kind, memberName: name, memberNumber: called, detail }
+          yield { ...ids, at, kind, memberName: name, memberNumber, detail }
         }
         if (follow) await wait(EVENT_POLL_MS, undefined, { signal, ref: false }).catch(() => {})
       } while (follow && !signal.aborted)
@@ -70,7 +70,7 @@ export function memberCalls(replica: () => MemberCalls): Calls {
           )
         const slow = { kind: 'slow disk', delayMs, forMs: durationMs } as const
         const asked = own === OwnFault.PAUSE ? ({ kind: 'pause', forMs: durationMs } as const) : slow
-        if (!(await replica().ownFault(asked))) throw new ConnectError(NOT_ALLOWED, Code.FailedPrecondition)
+        if (!(await replica().injectLocalFault(asked))) throw new ConnectError(NOT_ALLOWED, Code.FailedPrecondition)
         return {}
       }
       if (durationMs > 0 && Object.keys(fault).length === 1)

@@ -8,7 +8,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { replaceEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
 import { C_RESTORED } from '../../swarm/table/layout.ts'
-import { REPLACED_FROM } from '../../swarm/snapshot/replace.ts'
+import { RESTORE_MIN_VERSION } from '../../swarm/snapshot/replace.ts'
 import { RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
@@ -73,7 +73,7 @@ class Restoring {
         }
       }
       const words = new Int32Array(Uint8Array.from(chunk.subarray(0, chunk.length & ~3)).buffer)
-      const problem = chunk.length % 4 === 0 ? this.reader.fault(words) : 'its length is not a multiple of 4 bytes'
+      const problem = chunk.length % 4 === 0 ? this.reader.validate(words) : 'its length is not a multiple of 4 bytes'
       if (problem !== null)
         return { kind: 'invalid', why: `chunk ${number}: ${problem}; nothing was replaced` }
       const outcome = await this.proposeWithRetry(restoreChunkEntry(this.id, number, words), () => false)
@@ -88,11 +88,11 @@ class Restoring {
     const { store } = this
     const leader = await this.leaderHint()
     if (leader !== '') return { kind: 'refused', why: leader }
-    if (store.level < REPLACED_FROM)
+    if (store.clusterVersion < RESTORE_MIN_VERSION)
       return {
         kind: 'refused',
         why:
-          `a restore requires cluster version ${REPLACED_FROM}, but the cluster is at version ${store.level}; it is raised ` +
+          `a restore requires cluster version ${RESTORE_MIN_VERSION}, but the cluster is at version ${store.clusterVersion}; it is raised ` +
           'automatically some time after all replicas are upgraded (see skep ctl status)',
       }
     if (replace !== '' && replace !== clusterIdOf(store))

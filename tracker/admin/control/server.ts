@@ -26,7 +26,7 @@ import type { PresentedToken, Tokens } from '../auth/tokens.ts'
 import { type AuditRecord, auditing, authorizing, CALLER_KEY, type CallerInfo } from './audit.ts'
 
 /** Limits for unauthenticated connections: total, per network, and time until the headers are complete. */
-const UNAUTHENTICATED_LIMITS = { most: 64, mostOfNetwork: 32, forMs: 10_000 }
+const UNAUTHENTICATED_LIMITS = { max: 64, maxPerNetwork: 32, timeoutMs: 10_000 }
 /** Maximum number of authenticated connections. */
 const MAX_AUTHENTICATED = 64
 /** Maximum request size. A list of 131,072 info hashes takes 3 MiB. */
@@ -203,12 +203,12 @@ class ControlListener {
     this.connections.set(socket, connection)
     socket.once('close', () => {
       clearTimeout(connection.idle)
-      this.unauthenticated.left(connection)
+      this.unauthenticated.remove(connection)
       this.authenticated.delete(connection)
       this.connections.delete(socket)
     })
     socket.on('error', () => socket.destroy())
-    this.unauthenticated.came(connection, address)
+    this.unauthenticated.add(connection, address)
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
       if (first === null) return socket.destroy()
@@ -317,7 +317,7 @@ class ControlListener {
    * Marks a connection as authenticated, evicting an idle one if necessary. Returns false if no slot is free.
    */
   private markAuthenticated(connection: Connection, shown: PresentedToken): boolean {
-    this.known.proved(connection.address)
+    this.known.add(connection.address)
     if (connection.shown.size === 0 && this.authenticated.size >= MAX_AUTHENTICATED) {
       const idle = [...this.authenticated].find((each) => each.requests === 0)
       if (idle === undefined) return false
@@ -325,7 +325,7 @@ class ControlListener {
       idle.socket.destroy()
     }
     connection.shown.set(Buffer.from(shown.digest).toString('base64'), shown)
-    this.unauthenticated.left(connection)
+    this.unauthenticated.remove(connection)
     this.tokenSweeper.wake()
     this.authenticated.add(connection)
     return true

@@ -22,7 +22,7 @@ export function topMessage({ networks, torrents, named }: Top): MessageInitShape
     name,
     perSecond: talker.perSecond,
     share: talker.share,
-    action: ACTIONS[talker.fate] ?? Action.SERVED,
+    action: ACTIONS[talker.action] ?? Action.SERVED,
   })
   return {
     named,

@@ -4,7 +4,7 @@
 import type { TestContext } from 'node:test'
 import { RATE_LIMITED } from '../../ratelimit/top-talkers.ts'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
-import { Apply } from '../../swarm/machine/apply.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
@@ -35,7 +35,7 @@ type World = {
 export async function world(t: TestContext, { level = 4, status = {}, leads = true }: World = {}) {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
-  const log = new Apply(store, { part() {}, batch() {} })
+  const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
   const bootstrap = { clusterId: 'c'.repeat(32), hashSeed: 5, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
   log.apply(bootstrapEntry({ ...bootstrap, limits, settings: DEFAULT_SETTINGS, level }))
   const propose: Propose = async (entry) => {

@@ -36,7 +36,7 @@ async function recoverHere({ configured, options, json, print, note }: CtlContex
   }
   try {
     const { levelDisk } = await import('../../replica/log/leveldb.ts')
-    const log = await openLog(levelDisk(folder), { group: 0, loose: false })
+    const log = await openLog(levelDisk(folder), { group: 0, allowUnsyncedWrites: false })
     try {
       const report = await recover(
         log,

@@ -14,8 +14,8 @@ import type { TrackerConfig } from '../../config/types.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { memberIdOf } from '../../replica/membership/bootstrap/decide.ts'
 import { notLeaderMessage } from '../../replica/membership/requests.ts'
-import { checkExport, chunksIn, ExportDamaged, type ExportHeader, readFilePieces, restoreExport } from '../../replica/snapshot/export.ts'
-import { type Difference, differenceOf } from '../../swarm/snapshot/difference.ts'
+import { checkExport, chunksIn, BackupDamaged, type BackupHeader, readFilePieces, restoreBackup } from '../../replica/snapshot/export.ts'
+import { type RestoreDifference, differenceOf } from '../../swarm/snapshot/difference.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { newRestoredIdentity, rehashTable, tableOf } from '../../swarm/machine/backup-conversion.ts'
@@ -31,12 +31,12 @@ const MAX_LISTED_TORRENTS = 10
 export async function verifyBackup(
   file: string,
   note: (text: string) => void,
-): Promise<ExportHeader | number> {
+): Promise<BackupHeader | number> {
   try {
     return await checkExport(readFilePieces(file))
   } catch (error) {
     note(`${file}: ${describeFileError(error)}`)
-    return error instanceof ExportDamaged ? FAILURE : IO
+    return error instanceof BackupDamaged ? FAILURE : IO
   }
 }
 
@@ -120,7 +120,7 @@ async function* requestsOf(store: Store, replaceClusterId: string) {
   yield { replaceClusterId, chunkCount }
 }
 
-function describe({ forgotten, fresh, kept, torrents, first }: Difference): string {
+function describe({ forgotten, fresh, kept, torrents, first }: RestoreDifference): string {
   const lines = [
     `restoring this file removes ${counted(forgotten, 'peer')} until the next announce, keeps ${kept} and adds ${fresh}`,
     ...first.map(({ infoHash, peers, named }) => {
@@ -164,14 +164,14 @@ async function writeNewCluster(
   const { dataDir, name } = config
   mkdirSync(dataDir, { recursive: true })
   const { levelDisk } = await import('../../replica/log/leveldb.ts')
-  const log = await openLog(levelDisk(join(dataDir, 'replica')), { group: 0, loose: false })
+  const log = await openLog(levelDisk(join(dataDir, 'replica')), { group: 0, allowUnsyncedWrites: false })
   try {
     const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
     const identity = newRestoredIdentity(words, MAX_CLUSTER_VERSION)
     const memberId = memberIdOf(words[11]!, words[12]!)
     const address = replicaAddressOf(config) ?? ''
     const pieces = () => readFilePieces(file)
-    await restoreExport({ ...identity, log, name, address, memberId, pieces, level: MAX_CLUSTER_VERSION })
+    await restoreBackup({ ...identity, log, name, address, memberId, pieces, clusterVersion: MAX_CLUSTER_VERSION })
     return { clusterId: identity.clusterId, memberId, name }
   } finally {
     await log.close()

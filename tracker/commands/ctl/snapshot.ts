@@ -9,10 +9,10 @@ import { suggestion } from '@skep/cli/suggest.ts'
 import { counted, size } from '@skep/wire/format.ts'
 import {
   checkExport,
-  type ExportHeader,
+  type BackupHeader,
   readFilePieces,
-  rewritten,
-  saveExport,
+  rewriteBackup,
+  writeBackup,
 } from '../../replica/snapshot/export.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { PAGE } from '../../swarm/table/layout.ts'
@@ -69,7 +69,7 @@ async function take({ client, json, print }: CtlContext): Promise<undefined> {
 }
 
 async function save({ client, json, print, note }: CtlContext, file: string): Promise<number | undefined> {
-  const bytes = await saveExport(file, anonymousFile(piecesOf(client.saveSnapshot({})))).catch(
+  const bytes = await writeBackup(file, anonymousFile(piecesOf(client.saveSnapshot({})))).catch(
     (error: unknown) => {
       if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
       note(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`)
@@ -93,7 +93,7 @@ function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
  */
 function anonymousFile(pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
   const hashSeed = randomBytes(4).readInt32LE()
-  return rewritten(
+  return rewriteBackup(
     pieces,
     (birth) => ({ ...(birth as BootstrapRecord), hashSeed, level: 1 }),
     (chunks) => anonymizeSnapshot(chunks, hashSeed),
@@ -101,7 +101,7 @@ function anonymousFile(pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Ar
 }
 
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */
-function describe({ clusterId, index, birth }: ExportHeader, fileBytes: number): string {
+function describe({ clusterId, index, birth }: BackupHeader, fileBytes: number): string {
   const { limits } = birth as BootstrapRecord
   const capacity = `${counted(limits.torrents, 'torrent')} and ${counted(limits.pages4 * PAGE, 'IPv4 peer')}`
   return `${size(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}`

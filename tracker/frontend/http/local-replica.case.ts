@@ -3,10 +3,10 @@
 // configured failure instead.
 
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
-import { Apply } from '../../swarm/machine/apply.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocate, limitsFor, type StoreBuffers } from '../../swarm/table/layout.ts'
-import { PUBLICATIONS_FROM } from '../../swarm/table/publications.ts'
+import { PUBLICATIONS_MIN_VERSION } from '../../swarm/table/publications.ts'
 import { DEFAULT_SETTINGS, type Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { APPLIED, type Outcome, OutcomeRing, REFUSED } from '../../threads/outcome.ts'
@@ -37,7 +37,7 @@ export class LocalReplica {
   private readonly changes: ChangeRing
   private readonly refreshes: WordRing
   private readonly outcomes: OutcomeRing
-  private readonly log: Apply
+  private readonly log: EntryApplier
   private readonly writer = new BatchWriter(1 << 20)
   private readonly words = new Int32Array(4096)
   private batch = 0
@@ -52,9 +52,9 @@ export class LocalReplica {
     this.store = new Store(this.buffers)
     this.producer = producerBuffers(options.slots ?? 1024, 4096)
     this.changes = new ChangeRing(this.producer.changes)
-    this.refreshes = new WordRing(this.producer.touches)
+    this.refreshes = new WordRing(this.producer.refreshes)
     this.outcomes = new OutcomeRing(this.producer.outcomes)
-    this.log = new Apply(this.store, { part: () => {}, batch: () => {} })
+    this.log = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
     this.propose(
       bootstrapEntry({
         clusterId: '00112233445566778899aabbccddeeff',
@@ -74,7 +74,7 @@ export class LocalReplica {
 
   /** Mimics the replica thread's publish command (replica-thread/orders.ts). */
   readonly publish = async (record: Int32Array): Promise<'applied' | 'refused' | 'unknown' | 'early'> => {
-    if (this.store.level < PUBLICATIONS_FROM) return 'early'
+    if (this.store.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
     if (this.outcome === REFUSED) return 'refused'
     if (this.outcome !== APPLIED) return 'unknown'
     this.writer.begin(MEMBER, 1, ++this.batch)
@@ -101,7 +101,7 @@ export class LocalReplica {
     const count = this.outcome === null ? 0 : this.changes.available()
     if (refreshes + count === 0) return
     this.writer.begin(MEMBER, 1, ++this.batch)
-    if (refreshes > 0) this.writer.addTouches(0, this.words, refreshes)
+    if (refreshes > 0) this.writer.addRefreshes(0, this.words, refreshes)
     const first = this.changes.head
     const taken = this.outcome === APPLIED ? this.writer.addChanges(0, this.changes, first, count) : count
     this.propose(batchEntry(++this.timeMs, [this.writer.bytes()]))
@@ -109,7 +109,7 @@ export class LocalReplica {
     this.changes.take(taken)
     this.outcomes.push(first, taken, this.outcome!)
     this.outcomes.publish()
-    if (this.outcomes.takeSleeper()) Atomics.notify(this.outcomes.control, 32)
+    if (this.outcomes.clearSleepFlag()) Atomics.notify(this.outcomes.control, 32)
   }
 
   private async run(): Promise<void> {
@@ -117,7 +117,7 @@ export class LocalReplica {
       const sleep = this.control.sleepReplica(1000)
       this.turn()
       if (sleep.async) await sleep.value
-      this.control.replicaAwake()
+      this.control.clearReplicaSleepFlag()
     }
   }
 

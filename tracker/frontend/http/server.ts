@@ -461,7 +461,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       this.worked()
     }
     this.tracker.pending.publish(this.control)
-    this.tracker.pending.await(this.drain)
+    this.tracker.pending.watchOutcomes(this.drain)
   }
 
   /** Processes the outcomes that have arrived. Returns true if some responses must be retried. */

@@ -182,7 +182,7 @@ export class WatchSome<T> implements Watch<T> {
 function pageOf(row: PeersRow, { from, most }: PeersPage): Omit<PeersUpdate, 'infoHash'> {
   const all = row.peers()
   const peers = all.slice(from, most === 0 ? undefined : from + most)
-  return { peers, more: row.more + all.length - peers.length }
+  return { peers, more: row.omittedCount + all.length - peers.length }
 }
 
 const hashOf = ({ hash }: SwarmRow): Hash => new Uint8Array(hash.buffer.slice(0))

@@ -2,7 +2,7 @@
 // applied as real log entries.
 
 import fc from 'fast-check'
-import { Apply } from '../../swarm/machine/apply.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { LEAVE, PUT, SEEDER } from '../../swarm/table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
@@ -19,7 +19,7 @@ export type Swarm = { seeders: Set<number>; leechers: Set<number>; name: string 
 export class World {
   readonly store = new Store(allocate(LIMITS, true))
   readonly swarms = new Map<number, Swarm>()
-  private readonly apply = new Apply(this.store, { part: () => {}, batch: () => {} })
+  private readonly apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
   private readonly writer = new BatchWriter(4096)
   private batches = 0
   private timeMs = 1000

@@ -11,7 +11,7 @@ import type {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { SwarmRow } from '../../swarm/queries/row.ts'
 import {
-  PUBLICATIONS_FROM,
+  PUBLICATIONS_MIN_VERSION,
   type Publication,
   publicationOf,
   publicationRecord,
@@ -63,7 +63,7 @@ export class Publisher {
     const { store, counts } = this.o
     counts.publishes++
     assertMayPublish(permission, store.settings.publish)
-    if (store.level < PUBLICATIONS_FROM) throw clusterVersionError(store.level)
+    if (store.clusterVersion < PUBLICATIONS_MIN_VERSION) throw clusterVersionError(store.clusterVersion)
     const announced = await announce(seederOf(request))
     const byToken = permission === 'write'
     const before = this.currentPublication(request.infoHash)
@@ -97,7 +97,7 @@ export class Publisher {
     const timer = setTimeout(() => resolve('unknown'), requestTimeoutMs)
     const outcome = await Promise.race([publish(publicationRecord(request.infoHash, metadata)), promise])
     clearTimeout(timer)
-    if (outcome === 'early') throw clusterVersionError(store.level)
+    if (outcome === 'early') throw clusterVersionError(store.clusterVersion)
     if (outcome === 'refused')
       throw new ConnectError('tracker cannot store this now, try again', Code.Unavailable)
     if (outcome === 'unknown')
@@ -123,7 +123,7 @@ export class Publisher {
 
 const clusterVersionError = (level: number): ConnectError =>
   new ConnectError(
-    `publishing requires cluster version ${PUBLICATIONS_FROM}, but the cluster is at version ${level}; ` +
+    `publishing requires cluster version ${PUBLICATIONS_MIN_VERSION}, but the cluster is at version ${level}; ` +
       'the version is raised automatically a few minutes after all replicas are upgraded (see skep ctl status)',
     Code.FailedPrecondition,
   )

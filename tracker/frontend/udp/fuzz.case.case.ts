@@ -1,7 +1,7 @@
 // Runs the real packet handler without sockets or threads, for fuzzing and for tests that build datagrams
 // byte by byte. The caller decides the outcome of each change.
 
-import type { Budget } from '../../ratelimit/rate-limiter.ts'
+import type { RateLimiter } from '../../ratelimit/rate-limiter.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
@@ -43,7 +43,7 @@ export type PacketBenchOptions = {
   /** Words of routing data per datagram on the sockets that are served (socket/slots.ts). */
   readonly routeWords?: number
   /** The rate limiter. Null disables rate limiting. */
-  readonly budget?: Budget | null
+  readonly budget?: RateLimiter | null
 }
 
 /** Creates a packet handler over the caller's store. */
@@ -52,7 +52,7 @@ export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions =
   const producer = options.producer ?? producerBuffers(1024, 1024)
   const store = new Store(buffers)
   const ring = new ChangeRing(producer.changes)
-  const touches = new WordRing(producer.touches)
+  const touches = new WordRing(producer.refreshes)
   const pending = new Pending(ring.slots, ring.tail, routeWords)
   const counts = countsOf(counterBuffer())
   const ids = new ConnectionIds(store)
@@ -136,7 +136,7 @@ export function fuzzDatagram({ bench, replica }: ReturnType<typeof fuzzBench>, b
   if (validId) {
     const words = new Int32Array(4)
     new Uint8Array(words.buffer).set(address)
-    bench.ids.make(words[0]!, words[1]!, words[2]!, words[3]!)
+    bench.ids.generate(words[0]!, words[1]!, words[2]!, words[3]!)
     const view = new DataView(datagram.buffer)
     view.setInt32(0, bench.ids.lo, true)
     view.setInt32(4, bench.ids.hi, true)

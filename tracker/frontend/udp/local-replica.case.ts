@@ -3,7 +3,7 @@
 // cannot commit.
 
 import { writeSync } from 'node:fs'
-import { Apply } from '../../swarm/machine/apply.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { allocate, limitsFor, type StoreBuffers } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS, type Settings } from '../../swarm/table/settings.ts'
@@ -26,7 +26,7 @@ export class LocalReplica {
   /** The outcome reported for changes. They are applied only if it is APPLIED. */
   outcome: Outcome = APPLIED
   changes = 0
-  private readonly apply: Apply
+  private readonly apply: EntryApplier
   private readonly writer = new BatchWriter(1 << 20)
   private readonly lanes: {
     changes: ChangeRing
@@ -44,7 +44,7 @@ export class LocalReplica {
     const limits = limitsFor(bytes, details)
     this.buffers = allocate(limits, process.arch === 'x64')
     this.store = new Store(this.buffers)
-    this.apply = new Apply(this.store, { part: () => {}, batch: () => {} })
+    this.apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
     this.apply.apply(
       bootstrapEntry({
         clusterId: '0123456789abcdef0123456789abcdef',
@@ -64,7 +64,7 @@ export class LocalReplica {
   serve(producer: ProducerBuffers): void {
     this.lanes.push({
       changes: new ChangeRing(producer.changes),
-      touches: new WordRing(producer.touches),
+      touches: new WordRing(producer.refreshes),
       outcomes: new OutcomeRing(producer.outcomes),
       eventFd: producer.eventFd,
     })
@@ -91,14 +91,14 @@ export class LocalReplica {
       if (this.outcome === APPLIED)
         this.commit((writer) => {
           if (ready > 0) taken = writer.addChanges(producer, changes, first, ready)
-          if (touched > 0) writer.addTouches(producer, this.touched, touched)
+          if (touched > 0) writer.addRefreshes(producer, this.touched, touched)
         })
       changes.take(taken)
       this.changes += taken
       if (taken === 0) return
       outcomes.push(first, taken, this.outcome)
       outcomes.publish()
-      if (!outcomes.takeSleeper()) return
+      if (!outcomes.clearSleepFlag()) return
       if (lane.eventFd >= 0) writeSync(lane.eventFd, ONE)
       else Atomics.notify(outcomes.control, 32)
     })
@@ -122,9 +122,9 @@ export class LocalReplica {
       while (!this.ended) {
         if (this.step()) continue
         const sleep = this.control.sleepReplica(50)
-        if (!this.holding && this.step()) this.control.replicaAwake()
+        if (!this.holding && this.step()) this.control.clearReplicaSleepFlag()
         else if (sleep.async) await sleep.value
-        this.control.replicaAwake()
+        this.control.clearReplicaSleepFlag()
       }
     })()
   }

@@ -93,7 +93,7 @@ export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
     return sent.splice(0)
   }
   const count = (name: UdpCounter): number => counts[UDP_COUNTERS.indexOf(name)]!
-  control.setReign(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
+  control.setTenure(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
   return { replica, control, turn, clock, arriving, sent, ask, commit, count, ids: bench.ids }
 }
 

@@ -5,7 +5,7 @@ import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { writeSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
-import { Losses } from '../../ratelimit/loss-warning.ts'
+import { PacketLossWarning } from '../../ratelimit/loss-warning.ts'
 import { talkersBuffer, talkersOf } from '../../ratelimit/top-talkers.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
@@ -148,10 +148,10 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   }
   const counts = running.map(({ orders }) => countsOf(orders.counters))
   const talkers = running.map(({ orders }) => orders.talkers)
-  const losses = new Losses()
+  const losses = new PacketLossWarning()
   lossTimer = setInterval(() => {
     const now = monotonicMs()
-    losses.look(sumCounters(counts).socketDrops, () => talkersOf(talkers, now).networks, now)
+    losses.update(sumCounters(counts).socketDrops, () => talkersOf(talkers, now).networks, now)
   }, LOSS_CHECK_MS)
   return {
     ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },

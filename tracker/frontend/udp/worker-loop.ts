@@ -137,7 +137,7 @@ export class WorkerLoop {
     const now = this.parts.now()
     this.nowMs = now
     const state = control.state
-    const serving = control.mayAnswer(now)
+    const serving = control.canServeReads(now)
     // Without a lease the table may have been arbitrarily stale, so reload the settings when the lease
     // returns.
     if (now - this.housekeepingMs >= HOUSEKEEPING_MS || (serving && !this.hadLease)) this.housekeep(now)
@@ -147,7 +147,7 @@ export class WorkerLoop {
     this.received = 0
     this.writerStands = false
     this.sleepMs = state === STOPPING ? NO_LEASE_SLEEP_MS : LONGEST_SLEEP_MS
-    if (control.mayRelease(now)) busy = this.release()
+    if (control.canSendCommitted(now)) busy = this.release()
     else if (this.parts.outcomes.available()) this.sleepMs = NO_LEASE_SLEEP_MS
     let waiting = 0
     let again = pending.againCount
@@ -240,7 +240,7 @@ export class WorkerLoop {
   }
 
   private leadsSince(): number {
-    return this.parts.control.leadsSince(this.nowMs)
+    return this.parts.control.leaderSinceMs(this.nowMs)
   }
 
   /**
@@ -436,7 +436,7 @@ export class WorkerLoop {
     const { outbox } = lane.socket
     const now = this.parts.now()
     // Multicast responses were built in this iteration, so the leadership term must have started before it.
-    if (control.mayRelease(now) && !(lane.toGroup && control.leadsSince(now) > this.nowMs)) {
+    if (control.canSendCommitted(now) && !(lane.toGroup && control.leaderSinceMs(now) > this.nowMs)) {
       this.transmit(lane.socket)
       return true
     }
@@ -474,7 +474,7 @@ export class WorkerLoop {
       this.publishedTail = ring.tail
       ring.publish()
       control.wakeReplica()
-    } else if (touches.room(touches.words.length >> 1) < touches.words.length >> 1) control.wakeReplica()
+    } else if (touches.freeWords(touches.words.length >> 1) < touches.words.length >> 1) control.wakeReplica()
   }
 
   private housekeep(now: number): void {

@@ -40,7 +40,7 @@ function createLoop(
   const { limits, producer } = config
   const store = new Store(config.store)
   const ring = new ChangeRing(producer.changes)
-  const touches = new WordRing(producer.touches)
+  const touches = new WordRing(producer.refreshes)
   const counts = countsOf(config.counters)
   const sockets = [...opened]
   if (proxied !== null) {
@@ -126,7 +126,7 @@ async function runBatched(config: UdpWorkerConfig): Promise<void> {
       gather.slept(monotonicMs() - now)
       continue
     }
-    outcomes.sleeping(true)
+    outcomes.setSleeping(true)
     // Skip the sleep if outcomes have arrived meanwhile and can be served.
     if (turn.sleepMs < LONGEST_SLEEP_MS || !outcomes.available()) {
       counts[SLEEPS]!++
@@ -134,7 +134,7 @@ async function runBatched(config: UdpWorkerConfig): Promise<void> {
       poller.wait(endMs < Infinity ? DRAIN_SLEEP_MS : turn.sleepMs)
       gather.slept(monotonicMs() - from)
     }
-    outcomes.sleeping(false)
+    outcomes.setSleeping(false)
     turn.warm()
   }
   for (const socket of [...all, ...xdp.polled]) socket.close()
@@ -161,13 +161,13 @@ async function runEvents(config: UdpWorkerConfig): Promise<void> {
       endMs = Math.min(endMs, monotonicMs() + config.limits.requestTimeoutMs)
       if (turn.drained || monotonicMs() >= endMs) break
     }
-    outcomes.sleeping(true)
+    outcomes.setSleeping(true)
     if (turn.sleepMs === LONGEST_SLEEP_MS && outcomes.available()) continue
     counts[SLEEPS]!++
     const timeout = endMs < Infinity ? DRAIN_SLEEP_MS : turn.sleepMs
     const sleep = Atomics.waitAsync(outcomes.control, 32, 1, timeout)
     if (sleep.async) await sleep.value
-    outcomes.sleeping(false)
+    outcomes.setSleeping(false)
   }
   for (const socket of all) socket.close()
 }

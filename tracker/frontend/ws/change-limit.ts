@@ -1,7 +1,7 @@
 // Per-address rate limiting for the changes of WebSocket peers. It takes effect only under overload, and
 // callers do not apply it to leaves.
 
-import { type Budget, budgetOf } from '../../ratelimit/rate-limiter.ts'
+import { type RateLimiter, createRateLimiter } from '../../ratelimit/rate-limiter.ts'
 import { WORD_HASH } from '../../swarm/table/change.ts'
 import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -9,22 +9,22 @@ import type { Client } from './connection/peer-registry.ts'
 
 export class JoinLimiter {
   private readonly store: Store
-  private readonly budget: Budget | null
+  private readonly budget: RateLimiter | null
 
   /** `perSecond` is the total rate above which the busiest senders are limited. 0 disables rate limiting. */
   constructor(store: Store, perSecond: number, seed: number) {
     this.store = store
-    this.budget = budgetOf(perSecond, seed)
+    this.budget = createRateLimiter(perSecond, seed)
   }
 
   /** Updates the per-address peer limit from the table's fill level. Call periodically. */
   refresh(): void {
-    if (this.budget !== null) this.budget.ownedMost = maxPeersPerAddress(this.store)
+    if (this.budget !== null) this.budget.maxChangesPerAddress = maxPeersPerAddress(this.store)
   }
 
   /** True if the client may make the change in `record`. `waiting` is the number of uncommitted changes. */
   allows({ from: { v6, words } }: Client, record: Int32Array, waiting: number, nowMs: number): boolean {
-    this.budget?.look(nowMs, waiting)
-    return this.budget?.grants(words[0]!, words[1]!, v6, record[WORD_HASH + 1]!, 1) !== false
+    this.budget?.update(nowMs, waiting)
+    return this.budget?.admit(words[0]!, words[1]!, v6, record[WORD_HASH + 1]!, 1) !== false
   }
 }

@@ -1,11 +1,11 @@
 // Failure messages for WebSocket clients.
 
-import { WEB_FROM } from '../../swarm/peers/socket-owners.ts'
+import { WEBSOCKET_MIN_VERSION } from '../../swarm/peers/socket-owners.ts'
 
 export const RATE_LIMITED_MESSAGE = 'rate limit exceeded for your address: try again in a few minutes'
 export const CANNOT_STORE = 'tracker cannot store this now, try again'
 export const COMMIT_TIMED_OUT = 'tracker could not store this in time'
 
 export const clusterVersionMessage = (level: number): string =>
-  `WebTorrent requires cluster version ${WEB_FROM}, but the cluster is at version ${level}; it is raised ` +
+  `WebTorrent requires cluster version ${WEBSOCKET_MIN_VERSION}, but the cluster is at version ${level}; it is raised ` +
   'automatically some time after all replicas are upgraded (see skep ctl status)'

@@ -9,7 +9,7 @@ import { MAX_WEB_MESSAGE_BYTES } from '@skep/wire/tracker/web-tracker.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
-import type { FromMembers, ToMember } from '../../threads/relay.ts'
+import type { RelayEvent, OutgoingRelay } from '../../threads/relay.ts'
 import { Control, monotonicMs } from '../../threads/state.ts'
 import { Sweeper } from '../../threads/sweeper.ts'
 import { isCall } from './relay/forwarding.ts'
@@ -59,7 +59,7 @@ export type WebFrontEnd = {
 /** Starts the front end once the replica thread has sent its member ID and incarnation. */
 export async function startWebFrontEnd(options: WebOptions): Promise<WebFrontEnd> {
   const { relays } = options
-  const self = await new Promise<Extract<FromMembers, { kind: 'self' }>>((resolve) => {
+  const self = await new Promise<Extract<RelayEvent, { kind: 'self' }>>((resolve) => {
     relays.once('message', resolve)
   })
   return new FrontEnd(options, self)
@@ -90,7 +90,7 @@ class FrontEnd implements WebFrontEnd {
       store: new Store(options.store),
       // A client could announce the info_hash that marks agent relay messages, so never forward that one.
       relay: (to, body) => {
-        if (!isCall(body)) relays.postMessage({ to, body } satisfies ToMember)
+        if (!isCall(body)) relays.postMessage({ to, body } satisfies OutgoingRelay)
       },
       joinsPerSecond: (options.floodThreshold ?? 0) * JOINS_SHARE,
       seed: (Math.random() * 2 ** 31) | 1,
@@ -110,9 +110,9 @@ class FrontEnd implements WebFrontEnd {
       ...{ counts, now: monotonicMs },
       refusal: (request) => this.gate.refusal(request),
       standing: () => this.gate.standing(),
-      relay: (to, body) => relays.postMessage({ to, body } satisfies ToMember),
+      relay: (to, body) => relays.postMessage({ to, body } satisfies OutgoingRelay),
     })
-    relays.on('message', (message: FromMembers) => {
+    relays.on('message', (message: RelayEvent) => {
       if (message.kind === 'reach') {
         this.tracker.reached(message.members)
         this.agents.calls.reached(message.members)
@@ -153,7 +153,7 @@ class FrontEnd implements WebFrontEnd {
   private readonly publish = (): void => {
     this.working = false
     this.tracker.pending.publish(this.control)
-    this.tracker.pending.await(this.drain)
+    this.tracker.pending.watchOutcomes(this.drain)
   }
 
   private readonly drain = (): boolean => {
@@ -178,7 +178,7 @@ class FrontEnd implements WebFrontEnd {
     const nowMs = monotonicMs()
     // Without a leader the departure cannot be committed, so do not wait. The other members will time this
     // one out.
-    const until = this.control.mayAnswer(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
+    const until = this.control.canServeReads(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
     this.tracker.stop(nowMs)
     this.agents.stop('this replica is stopping; reconnect to another one')
     this.publish()

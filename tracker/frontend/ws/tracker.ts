@@ -13,8 +13,8 @@ import {
   type WebRequest,
 } from '@skep/wire/tracker/web-tracker.ts'
 import { BUSY, CHANGE, DENIED } from '../../swarm/queries/announce.ts'
-import { AWAY, COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../../swarm/table/change.ts'
-import { memberAt, WEB_FROM } from '../../swarm/peers/socket-owners.ts'
+import { CLOSE_ALL_SOCKETS, COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../../swarm/table/change.ts'
+import { memberAt, WEBSOCKET_MIN_VERSION } from '../../swarm/peers/socket-owners.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { WebAnnouncer, webRecord } from '../../swarm/queries/web-announce.ts'
 import { APPLIED, REFUSED } from '../../threads/outcome.ts'
@@ -112,7 +112,7 @@ export class WebTracker {
     this.announcer = new WebAnnouncer(options.store, options.seed, options.self)
     this.passkeys = new WebPasskeys(options.store)
     this.pending = new PendingChanges<Change>(options.producer)
-    this.refreshes = new WordRing(options.producer.touches)
+    this.refreshes = new WordRing(options.producer.refreshes)
     this.joins = new JoinLimiter(options.store, options.joinsPerSecond ?? 0, options.seed)
   }
 
@@ -139,7 +139,7 @@ export class WebTracker {
   private take(client: Client, request: WebRequest, nowMs: number): void {
     const { control, counts, maxWaiting } = this.o
     if (this.stopping || control.state === STOPPING) this.fail(client, request, 'tracker is stopping')
-    else if (control.mayAnswer(nowMs)) this.serve(client, request, nowMs)
+    else if (control.canServeReads(nowMs)) this.serve(client, request, nowMs)
     else if (this.waiting.length >= maxWaiting || !this.waitingOffers.add(offersOf(request))) {
       counts.waitingFull++
       this.fail(client, request, 'tracker has no leader now')
@@ -192,9 +192,9 @@ export class WebTracker {
     const { infoHash, peerId, event, seeder, offers } = request
     const key = infoHash + peerId
     counts.offers += offers.length
-    if (store.level < WEB_FROM) {
+    if (store.clusterVersion < WEBSOCKET_MIN_VERSION) {
       counts.refusedClusterVersion++
-      this.fail(client, request, clusterVersionMessage(store.level))
+      this.fail(client, request, clusterVersionMessage(store.clusterVersion))
       return
     }
     if (event === 'stopped') {
@@ -203,12 +203,12 @@ export class WebTracker {
       const stays = browser !== undefined && !roll.leave(browser, client)
       this.write(LEAVE, seeder ? SEEDER : 0, key, request)
       if (!stays) this.awaitCommit(client, key, true, NO_OFFERS, nowMs)
-      else if (this.announcer.tell(this.record, 0, 0)) this.reply(client, key, NO_OFFERS)
+      else if (this.announcer.buildResponse(this.record, 0, 0)) this.reply(client, key, NO_OFFERS)
       return
     }
     const flags = event === 'completed' ? COMPLETED : event === 'started' ? STARTED : 0
     this.write(PUT, flags | (seeder ? SEEDER : 0), key, request)
-    const decision = this.announcer.ask(this.record, offers.length === 0 ? 0 : offers.length + SPARE_PEERS)
+    const decision = this.announcer.announce(this.record, offers.length === 0 ? 0 : offers.length + SPARE_PEERS)
     if (decision === DENIED) {
       this.deny(client, request)
       return
@@ -260,7 +260,7 @@ export class WebTracker {
     nowMs: number,
   ): boolean {
     const { control, counts } = this.o
-    const change: Change = { client, key, leaves, offers, sinceMs: nowMs, late: false, tries: 0 }
+    const change: Change = { client, key, leaves, offers, sinceMs: nowMs, timedOut: false, tries: 0 }
     if (!control.diskFull && this.pending.add(this.record, change)) {
       counts.pending++
       // Drop the offers if there is no space. The client's next announce brings new ones.
@@ -284,23 +284,23 @@ export class WebTracker {
     const [infoHash, peerId] = [key.slice(0, 20), key.slice(20)]
     client.send(announceReply(infoHash, this.announcer, this.intervalSeconds))
     const { announcer, nowMs } = this
-    const { found, homes } = announcer
+    const { peerCount, owners } = announcer
     const browser = this.o.roll.get(key)
-    const ids = Buffer.from(announcer.peerIds.subarray(0, found * 20)).toString('latin1')
+    const ids = Buffer.from(announcer.peerIds.subarray(0, peerCount * 20)).toString('latin1')
     let next = 0
-    for (let i = 0; i < found && next < offers.length; i++) {
+    for (let i = 0; i < peerCount && next < offers.length; i++) {
       const to = ids.slice(i * 20, i * 20 + 20)
       if (browser !== undefined && hasRecentSignalFrom(browser, to, nowMs)) continue
       const text = forwardedSignal('offer', infoHash, peerId, offers[next]!)
-      if (this.deliver(infoHash + to, peerId, homes[i]!, text)) next++
+      if (this.deliver(infoHash + to, peerId, owners[i]!, text)) next++
     }
   }
 
   /** Delivers an offer to a peer through one of the replicas that it is connected to. */
   private deliver(key: string, from: string, homes: number, text: string): boolean {
-    const { home } = this.announcer
-    if ((homes & home) !== 0 && this.deliverLocally(key, from, text, false)) return true
-    for (let rest = homes & ~home; rest !== 0; rest &= rest - 1)
+    const { ownerBit } = this.announcer
+    if ((homes & ownerBit) !== 0 && this.deliverLocally(key, from, text, false)) return true
+    for (let rest = homes & ~ownerBit; rest !== 0; rest &= rest - 1)
       if (this.deliverRemotely(rest & -rest, key, from, text)) return true
     this.o.counts.undelivered++
     return false
@@ -311,10 +311,10 @@ export class WebTracker {
    */
   private deliverToAll(key: string, from: string, text: string): void {
     this.write(PUT, 0, key)
-    const { home } = this.announcer
-    const homes = this.announcer.whereIs(this.record)
+    const { ownerBit } = this.announcer
+    const homes = this.announcer.ownersOf(this.record)
     let delivered = this.deliverLocally(key, from, text, true)
-    for (let rest = homes & ~home; rest !== 0; rest &= rest - 1)
+    for (let rest = homes & ~ownerBit; rest !== 0; rest &= rest - 1)
       delivered = this.deliverRemotely(rest & -rest, key, from, text) || delivered
     if (!delivered) this.o.counts.undelivered++
   }
@@ -398,12 +398,12 @@ export class WebTracker {
   private readonly onOutcome = (sequence: number, outcome: number): void => {
     const change = this.pending.get(sequence)
     if (change === null) return
-    const { client, key, leaves, late } = change
+    const { client, key, leaves, timedOut } = change
     const { counts } = this.o
     if (outcome !== APPLIED && leaves) this.leaving.push({ key })
-    if (outcome === APPLIED && client !== null && !client.gone && !late) {
+    if (outcome === APPLIED && client !== null && !client.gone && !timedOut) {
       if (!this.respondAfterCommit(sequence, change, client)) return
-    } else if (client !== null && !late) {
+    } else if (client !== null && !timedOut) {
       if (outcome === REFUSED) counts.refusedFullDisk++
       else if (outcome !== APPLIED) counts.pendingUnknown++
       this.failKey(client, key, outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT)
@@ -417,11 +417,11 @@ export class WebTracker {
     const { changes } = pending
     const { offers, key } = change
     const want = offers.length === 0 ? 0 : offers.length + SPARE_PEERS
-    if (!change.leaves && announcer.denied(changes.words, changes.at(sequence))) {
+    if (!change.leaves && announcer.isDenied(changes.words, changes.at(sequence))) {
       this.o.counts.refusedAccess++
       this.failKey(client, key, 'info_hash not allowed')
-    } else if (announcer.tell(changes.words, changes.at(sequence), want)) {
-      const why = this.passkeys.afterwards(changes.words, changes.at(sequence), announcer.known)
+    } else if (announcer.buildResponse(changes.words, changes.at(sequence), want)) {
+      const why = this.passkeys.afterwards(changes.words, changes.at(sequence), announcer.isKnown)
       if (why === '') this.reply(client, key, offers)
       else {
         this.rejectClient(client, key)
@@ -443,7 +443,7 @@ export class WebTracker {
     this.passkeys.refresh()
     this.joins.refresh()
     const { control, counts, requestTimeoutMs } = this.o
-    if (this.waiting.length > 0 && control.mayAnswer(nowMs))
+    if (this.waiting.length > 0 && control.canServeReads(nowMs))
       for (const { client, request } of this.waiting.splice(0)) {
         this.waitingOffers.remove(offersOf(request))
         if (!client.gone) this.serve(client, request, nowMs)
@@ -454,7 +454,7 @@ export class WebTracker {
       counts.waitingTimedOut++
       this.fail(client, request, 'tracker has no leader now')
     }
-    this.pending.late(nowMs, requestTimeoutMs, (change) => {
+    this.pending.timedOut(nowMs, requestTimeoutMs, (change) => {
       const { client, key } = change
       this.waitingOffers.remove(change.offers)
       change.offers = NO_OFFERS
@@ -472,7 +472,7 @@ export class WebTracker {
    */
   tend(nowMs: number): void {
     const { control, roll, store } = this.o
-    if (roll.size === 0 || this.stopping || !control.mayAnswer(nowMs)) return
+    if (roll.size === 0 || this.stopping || !control.canServeReads(nowMs)) return
     const refreshAfterMs = store.settings.intervalMaxSeconds * 500
     for (const browser of roll.next(Math.ceil(roll.size / REFRESH_ROUND))) {
       const { key, said, speaker } = browser
@@ -483,7 +483,7 @@ export class WebTracker {
       }
       this.write(PUT, said.seeder ? SEEDER : 0, key, said)
       const heartbeatDue = nowMs - this.heartbeatMs >= REFRESH_ROUND * 500
-      const touch = this.announcer.touchOf(this.record, heartbeatDue ? 0 : refreshAfterMs)
+      const touch = this.announcer.refreshWordOf(this.record, heartbeatDue ? 0 : refreshAfterMs)
       if (touch === null) this.restore(browser, nowMs)
       else if (touch !== 0) this.touch(touch, nowMs)
     }
@@ -492,12 +492,12 @@ export class WebTracker {
   }
 
   private restore(browser: Browser, nowMs: number): void {
-    if (this.announcer.denied(this.record, 0)) this.o.roll.drop(browser)
+    if (this.announcer.isDenied(this.record, 0)) this.o.roll.drop(browser)
     else if (this.awaitCommit(null, browser.key, false, NO_OFFERS, nowMs)) this.o.counts.restored++
   }
 
   private touch(word: number, nowMs: number): void {
-    if (this.refreshes.room(1) < 1) {
+    if (this.refreshes.freeWords(1) < 1) {
       this.o.counts.refreshesDropped++
       return
     }
@@ -513,7 +513,7 @@ export class WebTracker {
     this.leaving = []
     if (this.o.roll.size === 0) return
     this.record.fill(0)
-    this.record[0] = AWAY
+    this.record[0] = CLOSE_ALL_SOCKETS
     this.awaitCommit(null, '', false, NO_OFFERS, nowMs)
   }
 

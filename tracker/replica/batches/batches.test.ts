@@ -4,13 +4,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { Batches, Expected, flowOf, numberOf, wireNumber } from './batches.ts'
+import { InFlightBatches, ExpectedBatches, epochOf, numberOf, wireNumber } from './batches.ts'
 
 test('batches are numbered, resolved in order, and limited in number', () => {
-  const b = new Batches<string>(3, 2)
+  const b = new InFlightBatches<string>(3, 2)
   assert.equal(b.add('a', 0), 1)
   assert.equal(b.add('b', 5), 2)
-  assert.equal(b.mayAdd(), false)
+  assert.equal(b.canAdd(), false)
   assert.deepEqual(b.applied(2, 2), [])
   assert.deepEqual(
     b.applied(3, 1).map((x) => x.content),
@@ -21,19 +21,19 @@ test('batches are numbered, resolved in order, and limited in number', () => {
 })
 
 test('rejecting a batch also rejects later ones, and its number is reused', () => {
-  const b = new Batches<string>(1, 9)
+  const b = new InFlightBatches<string>(1, 9)
   for (const c of 'abcd') b.add(c, 0)
   assert.deepEqual(
-    b.refused(0, 3).map((x) => x.content),
+    b.rejected(0, 3).map((x) => x.content),
     ['c', 'd'],
   )
   assert.equal(b.add('e', 1), 3)
-  assert.deepEqual(b.refused(0, 3), [], 'a repeated rejection belongs to an ended flow and is ignored')
-  assert.deepEqual(b.refused(1, 9), [])
+  assert.deepEqual(b.rejected(0, 3), [], 'a repeated rejection belongs to an ended flow and is ignored')
+  assert.deepEqual(b.rejected(1, 9), [])
 })
 
 test('a new leader is sent every batch after the last applied one', () => {
-  const b = new Batches<string>(2, 9)
+  const b = new InFlightBatches<string>(2, 9)
   for (const c of 'abc') b.add(c, 0)
   const contents = (last: { incarnation: number; number: number }) => b.unresolved(last).map((x) => x.content)
   assert.deepEqual(contents({ incarnation: 2, number: 1 }), ['b', 'c'])
@@ -41,7 +41,7 @@ test('a new leader is sent every batch after the last applied one', () => {
 })
 
 test('timed-out batches are abandoned once and still resolved', () => {
-  const b = new Batches<string>(1, 9)
+  const b = new InFlightBatches<string>(1, 9)
   b.add('a', 0)
   b.add('b', 10)
   assert.deepEqual(
@@ -54,21 +54,21 @@ test('timed-out batches are abandoned once and still resolved', () => {
 })
 
 test('flow and number round-trip through one integer', () => {
-  for (const [flow, number] of [
+  for (const [epoch, number] of [
     [0, 1],
     [65535, -1],
     [7, -(2 ** 31)],
     [0, 2 ** 31 - 1],
   ] as const)
-    assert.deepEqual([flowOf(wireNumber(flow, number)), numberOf(wireNumber(flow, number))], [flow, number])
+    assert.deepEqual([epochOf(wireNumber(epoch, number)), numberOf(wireNumber(epoch, number))], [epoch, number])
 })
 
 test('a resent batch of a rejected flow is rejected again, across flow wraparound', () => {
-  const expected = new Expected(1, () => ({ incarnation: 1, number: 4 }))
-  for (let flow = 65530; flow < 65560; flow++) {
-    assert.equal(expected.judge(1, 9, 1, 5, flow % 65536), 'take')
-    expected.refuse(9, 1, 5, flow % 65536)
-    assert.equal(expected.judge(1, 9, 1, 5, flow % 65536), 'refused')
+  const expected = new ExpectedBatches(1, () => ({ incarnation: 1, number: 4 }))
+  for (let epoch = 65530; epoch < 65560; epoch++) {
+    assert.equal(expected.classify(1, 9, 1, 5, epoch % 65536), 'accept')
+    expected.reject(9, 1, 5, epoch % 65536)
+    assert.equal(expected.classify(1, 9, 1, 5, epoch % 65536), 'refused')
     assert.equal(expected.next(9), 5)
   }
 })
@@ -78,60 +78,60 @@ test('a resent batch of a rejected flow is rejected again, across flow wraparoun
  * number of times, in any order.
  */
 type Sent =
-  | { kind: 'batch'; term: number; number: number; flow: number; content: number }
-  | { kind: 'refusal'; term: number; number: number; flow: number }
+  | { kind: 'batch'; term: number; number: number; epoch: number; content: number }
+  | { kind: 'refusal'; term: number; number: number; epoch: number }
 
 /**
  * Model of a member, successive leaders, the apply rule, and a network that loses, duplicates and reorders
  * messages.
  */
 class Model {
-  member: Batches<number>
+  member: InFlightBatches<number>
   applied: number[] = []
-  refused = new Set<number>()
+  rejected = new Set<number>()
   last: { incarnation: number; number: number }
   sent: Sent[] = []
   term = 1
-  expected = new Expected(1, () => this.last)
+  expected = new ExpectedBatches(1, () => this.last)
   appended: { number: number; content: number }[] = []
   ready = true
   private content = 0
 
   constructor(first: number) {
-    this.member = new Batches(1, 4, first)
+    this.member = new InFlightBatches(1, 4, first)
     this.last = first === 1 ? { incarnation: 0, number: 0 } : { incarnation: 1, number: (first - 1) | 0 }
   }
 
   add(): void {
-    if (this.member.mayAdd()) this.send(this.member.add(++this.content, 0), this.content)
+    if (this.member.canAdd()) this.send(this.member.add(++this.content, 0), this.content)
   }
   resend(): void {
     for (const b of this.member.unresolved(this.last)) this.send(b.number, b.content)
   }
   private send(number: number, content: number): void {
-    this.sent.push({ kind: 'batch', term: this.term, number, flow: this.member.flow, content })
+    this.sent.push({ kind: 'batch', term: this.term, number, epoch: this.member.epoch, content })
   }
   /** Elects a new leader. Uncommitted entries are lost, and the new leader has applied all committed ones. */
   elect(): void {
     this.appended = []
     this.term++
-    this.expected = new Expected(this.term, () => this.last)
+    this.expected = new ExpectedBatches(this.term, () => this.last)
     this.resend()
   }
   deliver(nth: number): void {
     const x = this.sent[nth % Math.max(1, this.sent.length)]
     if (x === undefined || x.term !== this.term) return
     if (x.kind === 'refusal') {
-      for (const b of this.member.refused(x.flow, x.number)) this.refused.add(b.content)
+      for (const b of this.member.rejected(x.epoch, x.number)) this.rejected.add(b.content)
       return
     }
-    const verdict = this.expected.judge(x.term, 1, 1, x.number, x.flow)
-    if (verdict === 'take' && this.ready) {
-      this.expected.took(1, 1, x.number, x.flow)
+    const verdict = this.expected.classify(x.term, 1, 1, x.number, x.epoch)
+    if (verdict === 'accept' && this.ready) {
+      this.expected.recordAccepted(1, 1, x.number, x.epoch)
       this.appended.push(x)
-    } else if (verdict === 'take' || verdict === 'refused') {
-      if (verdict === 'take') this.expected.refuse(1, 1, x.number, x.flow)
-      this.sent.push({ kind: 'refusal', term: this.term, number: this.expected.next(1), flow: x.flow })
+    } else if (verdict === 'accept' || verdict === 'refused') {
+      if (verdict === 'accept') this.expected.reject(1, 1, x.number, x.epoch)
+      this.sent.push({ kind: 'refusal', term: this.term, number: this.expected.next(1), epoch: x.epoch })
     }
   }
   commit(n: number): void {
@@ -168,19 +168,19 @@ test('batches are applied once and in order, and rejected ones never, under any 
         else if ('deliver' in s) model.deliver(s.deliver)
         else model.commit(s.commit)
       }
-      const { applied, refused } = model
+      const { applied, rejected } = model
       assert.deepEqual(
         applied,
         [...new Set(applied)].sort((a, b) => a - b),
       )
-      for (const c of applied) assert.ok(!refused.has(c), `${c} was both rejected and applied`)
+      for (const c of applied) assert.ok(!rejected.has(c), `${c} was both rejected and applied`)
       // Liveness: once the network heals, all in-flight batches resolve.
       model.ready = true
       model.sent = []
       model.elect()
       for (let i = 0; i < model.sent.length; i++) model.deliver(i)
       model.commit(99)
-      assert.equal(model.member.underWay, 0)
+      assert.equal(model.member.inFlightCount, 0)
     }),
     { numRuns: 400 },
   )

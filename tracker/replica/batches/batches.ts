@@ -28,20 +28,20 @@ export type Batch<T> = {
 }
 
 /** Modulus of flow numbers. */
-const FLOWS = 0x10000
+const EPOCHS = 0x10000
 
 /** Returns true if flow `a` is older than `b`, using serial number arithmetic. */
-const isOlderFlow = (a: number, b: number): boolean => a !== b && ((b - a) & (FLOWS - 1)) < FLOWS / 2
+const isOlderEpoch = (a: number, b: number): boolean => a !== b && ((b - a) & (EPOCHS - 1)) < EPOCHS / 2
 
 /** Packs flow and batch number into the 48-bit integer used on the wire. */
-export const wireNumber = (flow: number, number: number): number => flow * 2 ** 32 + (number >>> 0)
-export const flowOf = (wire: number): number => Math.floor(wire / 2 ** 32)
+export const wireNumber = (epoch: number, number: number): number => epoch * 2 ** 32 + (number >>> 0)
+export const epochOf = (wire: number): number => Math.floor(wire / 2 ** 32)
 export const numberOf = (wire: number): number => (wire % 2 ** 32) | 0
 
-export class Batches<T> {
+export class InFlightBatches<T> {
   readonly incarnation: number
   /** Epoch of the batch numbers, incremented on each rejection. */
-  flow = 0
+  epoch = 0
   /** Maximum number of batches in flight. */
   readonly limit: number
   private inFlight: Batch<T>[] = []
@@ -59,7 +59,7 @@ export class Batches<T> {
     return this.nextNumber
   }
 
-  get underWay(): number {
+  get inFlightCount(): number {
     return this.inFlight.length
   }
 
@@ -68,7 +68,7 @@ export class Batches<T> {
     return this.inFlight[0]
   }
 
-  mayAdd(): boolean {
+  canAdd(): boolean {
     return this.inFlight.length < this.limit
   }
 
@@ -92,9 +92,9 @@ export class Batches<T> {
    * Handles a rejection: removes and returns batch `number` and all later ones. A rejection for another flow
    * is a duplicate and returns nothing.
    */
-  refused(flow: number, number: number): Batch<T>[] {
-    if (flow !== this.flow) return []
-    this.flow = (flow + 1) % FLOWS
+  rejected(epoch: number, number: number): Batch<T>[] {
+    if (epoch !== this.epoch) return []
+    this.epoch = (epoch + 1) % EPOCHS
     const at = this.inFlight.findIndex((b) => !isAfter(number, b.number))
     if (at < 0) return []
     this.nextNumber = this.inFlight[at]!.number
@@ -118,11 +118,11 @@ export class Batches<T> {
   }
 }
 
-type Last = { readonly incarnation: number; readonly number: number; readonly flow: number | null }
+type LastBatch = { readonly incarnation: number; readonly number: number; readonly epoch: number | null }
 
 /** The leader's side: tracks the next batch that it expects from each member. */
-export class Expected {
-  private readonly members = new Map<number, Last>()
+export class ExpectedBatches {
+  private readonly members = new Map<number, LastBatch>()
   private readonly term: number
   private readonly applied: (member: number) => { incarnation: number; number: number }
 
@@ -142,30 +142,30 @@ export class Expected {
    * - 'early': an earlier batch is missing. It will be resent.
    * - 'refused': its flow was already rejected. Repeat the rejection.
    */
-  judge(
+  classify(
     term: number,
     member: number,
     incarnation: number,
     number: number,
-    flow: number,
-  ): 'take' | 'old' | 'early' | 'refused' {
-    if (term !== this.term) return 'old'
+    epoch: number,
+  ): 'accept' | 'duplicate' | 'early' | 'refused' {
+    if (term !== this.term) return 'duplicate'
     const last = this.last(member)
-    if (incarnation < last.incarnation) return 'old'
-    if (incarnation > last.incarnation) return number === 1 ? 'take' : 'early'
-    if (last.flow !== null && isOlderFlow(flow, last.flow)) return 'refused'
-    if (!isAfter(number, last.number)) return 'old'
-    return number === numberAfter(last.number) ? 'take' : 'early'
+    if (incarnation < last.incarnation) return 'duplicate'
+    if (incarnation > last.incarnation) return number === 1 ? 'accept' : 'early'
+    if (last.epoch !== null && isOlderEpoch(epoch, last.epoch)) return 'refused'
+    if (!isAfter(number, last.number)) return 'duplicate'
+    return number === numberAfter(last.number) ? 'accept' : 'early'
   }
 
   /** Records that the batch was accepted for proposal. */
-  took(member: number, incarnation: number, number: number, flow: number): void {
-    this.members.set(member, { incarnation, number, flow })
+  recordAccepted(member: number, incarnation: number, number: number, epoch: number): void {
+    this.members.set(member, { incarnation, number, epoch })
   }
 
   /** Records a rejection: neither this batch nor a later one of this flow will be proposed. */
-  refuse(member: number, incarnation: number, number: number, flow: number): void {
-    this.members.set(member, { incarnation, number: (number - 1) | 0, flow: (flow + 1) % FLOWS })
+  reject(member: number, incarnation: number, number: number, epoch: number): void {
+    this.members.set(member, { incarnation, number: (number - 1) | 0, epoch: (epoch + 1) % EPOCHS })
   }
 
   /** Returns the member's first batch number that was not accepted, for a repeated rejection. */
@@ -173,7 +173,7 @@ export class Expected {
     return numberAfter(this.last(member).number)
   }
 
-  private last(member: number): Last {
-    return this.members.get(member) ?? { ...this.applied(member), flow: null }
+  private last(member: number): LastBatch {
+    return this.members.get(member) ?? { ...this.applied(member), epoch: null }
   }
 }

@@ -6,25 +6,25 @@
 export const MAX_STEP_MS = 2000
 
 export class ClusterClock {
-  private time: number
-  private seen: number
+  private clusterTimeMs: number
+  private lastLocalMs: number
 
   /**
    * `timeMs` is the applied cluster time when this leader took over, and `nowMs` its local clock at that
    * moment.
    */
   constructor(timeMs: number, nowMs: number) {
-    this.time = timeMs
-    this.seen = nowMs
+    this.clusterTimeMs = timeMs
+    this.lastLocalMs = nowMs
   }
 
   /** Returns the cluster time for an entry proposed now, in whole milliseconds. */
   next(nowMs: number): number {
-    const passed = Math.floor(nowMs - this.seen)
-    if (passed <= 0) return this.time
+    const elapsedMs = Math.floor(nowMs - this.lastLocalMs)
+    if (elapsedMs <= 0) return this.clusterTimeMs
     // Time beyond the maximum step is discarded, not carried over.
-    this.seen = passed > MAX_STEP_MS ? nowMs : this.seen + passed
-    this.time += Math.min(passed, MAX_STEP_MS)
-    return this.time
+    this.lastLocalMs = elapsedMs > MAX_STEP_MS ? nowMs : this.lastLocalMs + elapsedMs
+    this.clusterTimeMs += Math.min(elapsedMs, MAX_STEP_MS)
+    return this.clusterTimeMs
   }
 }

@@ -2,7 +2,7 @@
 // the ring buffers and the swarm table. `T` is the feed's own context for a batch, which is passed back with
 // the outcome.
 
-export type Fed<T> = {
+export type FeedBatch<T> = {
   /** The batch's section of a log entry. It is a view that is valid until the next call. */
   readonly section: Uint8Array
   readonly content: T
@@ -17,35 +17,35 @@ export interface Feed<T> {
    * Returns the time at which the next batch is due, given a linger time of `lingerMs`. A result at or before
    * `nowMs` means now. Infinity means that nothing is waiting.
    */
-  due(nowMs: number, lingerMs: number): number
+  nextDueMs(nowMs: number, lingerMs: number): number
   /**
    * Builds this member's batch `number` from as many waiting changes as fit. Returns null if there are none.
    */
-  next(number: number, nowMs: number): Fed<T> | null
+  next(number: number, nowMs: number): FeedBatch<T> | null
   /**
    * Reports an outcome that the state machine did not report itself. `applied` means that a snapshot
    * contained the batch. After `unknown` the batch may still be resolved, by another `end` or by the state
    * machine, and the front ends must not be notified twice.
    */
-  end(content: T, outcome: 'applied' | 'refused' | 'unknown'): void
+  reportOutcome(content: T, outcome: 'applied' | 'refused' | 'unknown'): void
   /** Rejects all waiting changes because nothing can be stored. Returns their number. */
-  refuseWaiting(): number
+  rejectWaiting(): number
   /**
    * Drops the unbatched changes that arrived before `beforeMs` and reports them as unknown. Returns their
    * number.
    */
   dropWaiting(beforeMs: number): number
   /** Publishes the queued outcomes to the front ends. */
-  tell(): void
+  publishOutcomes(): void
   /** Encodes a log entry with cluster time `timeMs`. An entry without sections only advances the time. */
-  entry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array
+  encodeEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array
   /** Returns the bootstrap entry, which a leader must propose first, or null once it has been applied. */
-  first(): Uint8Array | null
+  bootstrapEntry(): Uint8Array | null
   /**
    * Returns true if `section` is well-formed and is that batch of that member. Other sections never enter the
    * log.
    */
-  fits(section: Uint8Array, member: number, incarnation: number, number: number): boolean
+  isValidSection(section: Uint8Array, member: number, incarnation: number, number: number): boolean
   /** Returns the applied cluster time in milliseconds. */
   timeMs(): number
   /** Returns a member's last applied batch. */

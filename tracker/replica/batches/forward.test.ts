@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Clients, Ledger } from '../ledger.case.ts'
-import { Forward } from './forward.ts'
+import { BatchForwarder } from './forward.ts'
 
 test('reports a copied data directory when the log has a batch of this or a later incarnation that it never created', () => {
   const seen: string[] = []
-  const forward = new Forward({
+  const forward = new BatchForwarder({
     ...{ id: 1, incarnation: 5, feed: new Clients(1, 5, new Ledger()), linger: { ms: 2 } },
-    ...{ send: () => true, againMs: 1000 },
-    strange: (incarnation, number) => void seen.push(`${incarnation}.${number}`),
+    ...{ send: () => true, resendAfterMs: 1000 },
+    onForeignBatch: (incarnation, number) => void seen.push(`${incarnation}.${number}`),
   })
   forward.applied(1, 4, 7) // the previous incarnation
   forward.applied(2, 9, 1) // another member

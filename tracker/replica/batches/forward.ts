@@ -3,7 +3,7 @@
 // An unknown batch is still resent to each new leader until it is resolved, because later batches can only be
 // applied after it.
 
-import { Batches, isAfter, numberAfter, wireNumber } from './batches.ts'
+import { InFlightBatches, isAfter, numberAfter, wireNumber } from './batches.ts'
 import type { Feed } from './feed.ts'
 import type { Linger } from './linger.ts'
 
@@ -22,7 +22,7 @@ const SEND_RETRY_MS = 10
 
 export type OwnBatch<T> = { readonly section: Uint8Array; readonly content: T }
 
-export type ForwardOptions<T> = {
+export type BatchForwarderOptions<T> = {
   readonly id: number
   readonly incarnation: number
   readonly feed: Feed<T>
@@ -30,16 +30,16 @@ export type ForwardOptions<T> = {
   /** Sends a batch. Returns false if it was not sent and must be retried. */
   readonly send: (leaderId: number, wireNumber: number, section: Uint8Array) => boolean
   /** An unresolved batch is resent to the same leader after this long. */
-  readonly againMs: number
+  readonly resendAfterMs: number
   /**
    * Called if the log contains a batch of this member that this incarnation should have created but did not.
    */
-  readonly strange: (incarnation: number, number: number) => void
+  readonly onForeignBatch: (incarnation: number, number: number) => void
 }
 
-export class Forward<T> {
-  private readonly o: ForwardOptions<T>
-  readonly batches: Batches<OwnBatch<T>>
+export class BatchForwarder<T> {
+  private readonly o: BatchForwarderOptions<T>
+  readonly batches: InFlightBatches<OwnBatch<T>>
   /** The leader that batches are sent to, or 0 for none. */
   private leaderId = 0
   private term = 0
@@ -47,46 +47,46 @@ export class Forward<T> {
   private sent: number | null = null
   private sentMs = Number.NEGATIVE_INFINITY
   /** Earliest time of the next send, after the connection was full or down. */
-  private blockedMs = Number.NEGATIVE_INFINITY
+  private blockedUntilMs = Number.NEGATIVE_INFINITY
   /** Counts of batches sent for the first time, resent, and rejected by a leader. */
   forwarded = 0
   resent = 0
-  refused = 0
+  rejected = 0
 
-  constructor(options: ForwardOptions<T>) {
+  constructor(options: BatchForwarderOptions<T>) {
     this.o = options
-    this.batches = new Batches(options.incarnation, MAX_IN_FLIGHT)
+    this.batches = new InFlightBatches(options.incarnation, MAX_IN_FLIGHT)
   }
 
   /**
    * Sets the leader to which all unresolved batches are sent. 0 means that there is none, or that this member
    * leads.
    */
-  aim(term: number, leader: number): void {
+  setLeader(term: number, leader: number): void {
     if (term === this.term && leader === this.leaderId) return
     this.term = term
     this.leaderId = leader
-    this.again()
+    this.resendAll()
   }
 
   /** Schedules all unresolved batches for resending, because they may have been lost. */
-  again(): void {
+  resendAll(): void {
     this.sent = null
-    this.blockedMs = Number.NEGATIVE_INFINITY
+    this.blockedUntilMs = Number.NEGATIVE_INFINITY
   }
 
   /**
    * Builds the next batch from the waiting changes. Returns null if there are none or too many batches are in
    * flight.
    */
-  make(nowMs: number): { number: number; section: Uint8Array } | null {
+  createBatch(nowMs: number): { number: number; section: Uint8Array } | null {
     const { batches } = this
-    if (!batches.mayAdd()) return null
-    const fed = this.o.feed.next(batches.next, nowMs)
-    if (fed === null) return null
+    if (!batches.canAdd()) return null
+    const feedBatch = this.o.feed.next(batches.next, nowMs)
+    if (feedBatch === null) return null
     // Keep a copy, because it may have to be resent to another leader.
-    const section = Uint8Array.from(fed.section)
-    return { section, number: batches.add({ section, content: fed.content }, Math.min(fed.sinceMs, nowMs)) }
+    const section = Uint8Array.from(feedBatch.section)
+    return { section, number: batches.add({ section, content: feedBatch.content }, Math.min(feedBatch.sinceMs, nowMs)) }
   }
 
   /** Returns this member's unapplied batches, in order. */
@@ -100,28 +100,28 @@ export class Forward<T> {
    * Sends the batches that are due to the leader. `along` means that a write to the leader is happening
    * anyway, so waiting changes are sent with it.
    */
-  turn(nowMs: number, along = false): void {
-    if (this.leaderId === 0 || nowMs < this.blockedMs) return
+  runOnce(nowMs: number, piggyback = false): void {
+    if (this.leaderId === 0 || nowMs < this.blockedUntilMs) return
     const { batches } = this
-    if (this.sent !== null && batches.underWay > 0 && nowMs >= this.sentMs + this.o.againMs) this.again()
-    if (this.hasUnsent && batches.underWay > 0)
+    if (this.sent !== null && batches.inFlightCount > 0 && nowMs >= this.sentMs + this.o.resendAfterMs) this.resendAll()
+    if (this.hasUnsent && batches.inFlightCount > 0)
       for (const b of this.unresolved())
         if (this.sent === null || isAfter(b.number, this.sent)) {
           if (!this.send(b.number, b.section, nowMs)) return
           this.resent++
         }
-    if (along ? batches.underWay >= MAX_FORWARDED : this.inRound) return
+    if (piggyback ? batches.inFlightCount >= MAX_FORWARDED : this.isWaitingForRound) return
     // Do not send refreshes early. They would trigger another append, and so on without end.
-    if (this.o.feed.due(nowMs, along ? 0 : this.o.linger.ms) > nowMs) return
-    const batch = this.make(nowMs)
+    if (this.o.feed.nextDueMs(nowMs, piggyback ? 0 : this.o.linger.ms) > nowMs) return
+    const batch = this.createBatch(nowMs)
     if (batch === null) return
     this.forwarded++
     this.send(batch.number, batch.section, nowMs)
   }
 
   /** True if the next batch must wait for a message from the leader. */
-  get inRound(): boolean {
-    return this.batches.underWay >= (this.o.feed.relaxed ? MAX_FORWARDED : 1)
+  get isWaitingForRound(): boolean {
+    return this.batches.inFlightCount >= (this.o.feed.relaxed ? MAX_FORWARDED : 1)
   }
 
   /** True if the newest batch has not been sent to the current leader. */
@@ -130,8 +130,8 @@ export class Forward<T> {
   }
 
   private send(number: number, section: Uint8Array, nowMs: number): boolean {
-    if (!this.o.send(this.leaderId, wireNumber(this.batches.flow, number), section)) {
-      this.blockedMs = nowMs + SEND_RETRY_MS
+    if (!this.o.send(this.leaderId, wireNumber(this.batches.epoch, number), section)) {
+      this.blockedUntilMs = nowMs + SEND_RETRY_MS
       return false
     }
     this.sent = number
@@ -140,29 +140,29 @@ export class Forward<T> {
   }
 
   /** Returns the time at which `turn` next has work. */
-  due(nowMs: number): number {
+  nextDueMs(nowMs: number): number {
     if (this.leaderId === 0) return Number.POSITIVE_INFINITY
-    if (nowMs < this.blockedMs) return this.blockedMs
+    if (nowMs < this.blockedUntilMs) return this.blockedUntilMs
     const { batches } = this
-    if (this.hasUnsent && batches.underWay > 0) return nowMs
-    const again = batches.underWay > 0 ? this.sentMs + this.o.againMs : Number.POSITIVE_INFINITY
-    return this.inRound ? again : Math.min(again, this.o.feed.due(nowMs, this.o.linger.ms))
+    if (this.hasUnsent && batches.inFlightCount > 0) return nowMs
+    const again = batches.inFlightCount > 0 ? this.sentMs + this.o.resendAfterMs : Number.POSITIVE_INFINITY
+    return this.isWaitingForRound ? again : Math.min(again, this.o.feed.nextDueMs(nowMs, this.o.linger.ms))
   }
 
   /** Handles a rejection by the leader of `term`: no batch from `number` on was or will be appended. */
-  refusal(term: number, incarnation: number, flow: number, number: number): void {
+  onRejection(term: number, incarnation: number, epoch: number, number: number): void {
     if (term !== this.term || incarnation !== this.o.incarnation) return
-    this.refuse(flow, number)
+    this.reject(epoch, number)
   }
 
   /** Rejects the batches from `number` on. Called directly when this member is the leader. */
-  refuse(flow: number, number: number): void {
-    for (const { content } of this.batches.refused(flow, number)) {
-      this.refused++
-      this.o.feed.end(content.content, 'refused')
+  reject(epoch: number, number: number): void {
+    for (const { content } of this.batches.rejected(epoch, number)) {
+      this.rejected++
+      this.o.feed.reportOutcome(content.content, 'refused')
     }
     if (this.sent !== null && !isAfter(number, this.sent)) this.sent = (number - 1) | 0
-    this.o.feed.tell()
+    this.o.feed.publishOutcomes()
   }
 
   /** Called when the state machine has applied a batch and reported its parts. */
@@ -175,7 +175,7 @@ export class Forward<T> {
   /** Calls `strange` unless the batch was created by this incarnation or an earlier one. */
   private checkOwnership(incarnation: number, number: number): void {
     const batch = incarnation === this.o.incarnation && isAfter(this.batches.next, number)
-    if (incarnation >= this.o.incarnation && !batch) this.o.strange(incarnation, number)
+    if (incarnation >= this.o.incarnation && !batch) this.o.onForeignBatch(incarnation, number)
   }
 
   /** Resolves the batches contained in a restored snapshot, for which the state machine reported nothing. */
@@ -183,15 +183,15 @@ export class Forward<T> {
     const last = this.o.feed.lastBatch(this.o.id)
     this.checkOwnership(last.incarnation, last.number)
     for (const b of this.batches.applied(last.incarnation, last.number))
-      this.o.feed.end(b.content.content, 'applied')
-    this.o.feed.tell()
+      this.o.feed.reportOutcome(b.content.content, 'applied')
+    this.o.feed.publishOutcomes()
   }
 
   /** Reports changes that have waited since before `beforeMs` as unknown. */
   abandon(beforeMs: number): void {
     const timedOut = this.batches.abandon(beforeMs)
-    for (const b of timedOut) this.o.feed.end(b.content.content, 'unknown')
+    for (const b of timedOut) this.o.feed.reportOutcome(b.content.content, 'unknown')
     const dropped = this.o.feed.dropWaiting(beforeMs)
-    if (timedOut.length > 0 || dropped > 0) this.o.feed.tell()
+    if (timedOut.length > 0 || dropped > 0) this.o.feed.publishOutcomes()
   }
 }

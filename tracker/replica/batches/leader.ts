@@ -2,12 +2,12 @@
 // and stamps it with the cluster time. Rejects batches while no majority can write to disk. An accepted batch
 // is proposed or rejected; if leadership is lost first, its member resends it to the next leader.
 
-import { Expected, flowOf, numberOf, wireNumber } from './batches.ts'
+import { ExpectedBatches, epochOf, numberOf, wireNumber } from './batches.ts'
 import { ClusterClock } from './cluster-clock.ts'
 import type { Feed } from './feed.ts'
-import type { Forward } from './forward.ts'
+import type { BatchForwarder } from './forward.ts'
 import type { Linger } from './linger.ts'
-import type { Source } from './source.ts'
+import type { EntrySource } from './source.ts'
 
 /** Maximum total size of the sections in one entry. A single section may exceed it. */
 const MAX_ENTRY_BYTES = 1024 * 1024
@@ -34,28 +34,28 @@ type Section = {
   readonly member: number
   readonly incarnation: number
   readonly number: number
-  readonly flow: number
+  readonly epoch: number
   readonly bytes: Uint8Array
 }
 
-export type LeadingOptions<T> = {
+export type LeaderBatcherOptions<T> = {
   readonly id: number
   readonly incarnation: number
   readonly feed: Feed<T>
-  readonly forward: Forward<T>
+  readonly forward: BatchForwarder<T>
   readonly linger: Pick<Linger, 'ms'>
   /** Returns true while proposals are not allowed. */
-  readonly held: () => boolean
+  readonly isPaused: () => boolean
   /** Returns true if the log has uncommitted entries. */
-  readonly uncommitted: () => boolean
-  readonly notice: (to: number, incarnation: number, wireNumber: number) => void
+  readonly hasUncommitted: () => boolean
+  readonly sendRejection: (to: number, incarnation: number, wireNumber: number) => void
   readonly onLeading: (leads: boolean, nowMs: number) => void
   readonly term: () => number
 }
 
-export class Leading<T> implements Omit<Source, 'configured'> {
-  private readonly o: LeadingOptions<T>
-  private expected = new Expected(0, () => ({ incarnation: 0, number: 0 }))
+export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
+  private readonly o: LeaderBatcherOptions<T>
+  private expected = new ExpectedBatches(0, () => ({ incarnation: 0, number: 0 }))
   private clock = new ClusterClock(0, 0)
   private waiting: Section[] = []
   private waitingBytes = 0
@@ -63,49 +63,49 @@ export class Leading<T> implements Omit<Source, 'configured'> {
   private offeredMs = 0
   private bootstrapInFlight = false
   /** Sections that arrived before this leader had applied the entries of earlier terms. */
-  private premature: { term: number; section: Section }[] = []
+  private earlySections: { term: number; section: Section }[] = []
   private active = false
   private lastMs = Number.NEGATIVE_INFINITY
   private notBeforeMs = Number.NEGATIVE_INFINITY
   /** True while proposals are paused for a leadership transfer. */
-  holding = false
-  private refusing = false
+  pausedForTransfer = false
+  private rejectingChanges = false
   /** Counts of sections that were proposed for other members, rejected, or received out of order. */
-  joined = 0
-  refused = 0
-  early = 0
+  proposedSections = 0
+  rejected = 0
+  earlySectionCount = 0
   /** Number of malformed sections. */
-  malformed = 0
+  malformedSections = 0
 
-  constructor(options: LeadingOptions<T>) {
+  constructor(options: LeaderBatcherOptions<T>) {
     this.o = options
   }
 
   leading(nowMs: number): void {
     const { feed, forward } = this.o
     this.clock = new ClusterClock(feed.timeMs(), nowMs)
-    this.expected = new Expected(this.o.term(), (member) => feed.lastBatch(member))
+    this.expected = new ExpectedBatches(this.o.term(), (member) => feed.lastBatch(member))
     this.clear()
     this.active = true
-    this.holding = false
+    this.pausedForTransfer = false
     this.bootstrapInFlight = false
     this.notBeforeMs = Number.NEGATIVE_INFINITY
     // Requeue this member's unresolved batches from its time as a follower or an earlier leader.
-    for (const { number, section } of forward.unresolved()) this.own(number, section)
-    for (const { term, section } of this.premature.splice(0)) this.decide(term, section)
+    for (const { number, section } of forward.unresolved()) this.enqueueOwnBatch(number, section)
+    for (const { term, section } of this.earlySections.splice(0)) this.decide(term, section)
     this.o.onLeading(true, nowMs)
   }
 
   lost(): void {
     this.clear()
     this.active = false
-    this.premature = []
+    this.earlySections = []
     this.o.onLeading(false, 0)
   }
 
   /** Discards waiting sections from senders that are no longer in `members`. */
-  only(members: ReadonlySet<number>): void {
-    this.premature = this.premature.filter(({ section }) => members.has(section.member))
+  retainOnly(members: ReadonlySet<number>): void {
+    this.earlySections = this.earlySections.filter(({ section }) => members.has(section.member))
     this.waiting = this.waiting.filter(({ member }) => members.has(member))
     this.waitingBytes = this.waiting.reduce((sum, { bytes }) => sum + bytes.length, 0)
   }
@@ -117,25 +117,25 @@ export class Leading<T> implements Omit<Source, 'configured'> {
 
   /** Earliest time of the next proposal, unless the previous entry commits sooner. */
   get roundEndsMs(): number {
-    return this.o.uncommitted() && !this.o.feed.relaxed
+    return this.o.hasUncommitted() && !this.o.feed.relaxed
       ? this.lastMs + MAX_ROUND_MS
       : Number.NEGATIVE_INFINITY
   }
 
-  due(nowMs: number): number {
-    if (this.holding || this.refusing || this.o.held()) return Number.POSITIVE_INFINITY
+  nextDueMs(nowMs: number): number {
+    if (this.pausedForTransfer || this.rejectingChanges || this.o.isPaused()) return Number.POSITIVE_INFINITY
     const notBeforeMs = Math.max(this.notBeforeMs, this.roundEndsMs)
     if (nowMs < notBeforeMs) return notBeforeMs
     const { feed, linger } = this.o
-    if (feed.first() !== null) return this.bootstrapInFlight ? Number.POSITIVE_INFINITY : nowMs
+    if (feed.bootstrapEntry() !== null) return this.bootstrapInFlight ? Number.POSITIVE_INFINITY : nowMs
     if (this.waitingBytes >= FLUSH_BYTES) return nowMs
     const lingerEndMs = this.waiting.length > 0 ? this.lastMs + linger.ms : Number.POSITIVE_INFINITY
-    return Math.min(this.lastMs + IDLE_MS, lingerEndMs, feed.due(nowMs, linger.ms))
+    return Math.min(this.lastMs + IDLE_MS, lingerEndMs, feed.nextDueMs(nowMs, linger.ms))
   }
 
   next(nowMs: number): Uint8Array {
     const { feed, forward } = this.o
-    const first = feed.first()
+    const first = feed.bootstrapEntry()
     this.offeredMs = nowMs
     if (first !== null) {
       this.offered = 'first'
@@ -143,8 +143,8 @@ export class Leading<T> implements Omit<Source, 'configured'> {
     }
     // If one of this member's batches is still queued after a dropped proposal, do not add to the backlog.
     if (!this.waiting.some((s) => s.member === this.o.id)) {
-      const own = forward.make(nowMs)
-      if (own !== null) this.own(own.number, own.section)
+      const own = forward.createBatch(nowMs)
+      if (own !== null) this.enqueueOwnBatch(own.number, own.section)
     }
     let bytes = 0
     let count = 0
@@ -154,7 +154,7 @@ export class Leading<T> implements Omit<Source, 'configured'> {
       count++
     }
     this.offered = count
-    return feed.entry(
+    return feed.encodeEntry(
       this.clock.next(nowMs),
       this.waiting.slice(0, count).map((s) => s.bytes),
     )
@@ -170,58 +170,58 @@ export class Leading<T> implements Omit<Source, 'configured'> {
     if (!appended) return
     for (const s of this.waiting.splice(0, this.offered)) {
       this.waitingBytes -= s.bytes.length
-      if (s.member !== this.o.id) this.joined++
+      if (s.member !== this.o.id) this.proposedSections++
     }
   }
 
   /** Handles a batch that another member sent to the leader of `term`. Copies the section. */
-  take(term: number, member: number, incarnation: number, wire: number, section: Uint8Array): void {
+  receive(term: number, member: number, incarnation: number, wire: number, section: Uint8Array): void {
     if (term !== this.o.term()) return
     const number = numberOf(wire)
-    const flow = flowOf(wire)
-    if (!this.o.feed.fits(section, member, incarnation, number)) {
-      this.malformed++
+    const epoch = epochOf(wire)
+    if (!this.o.feed.isValidSection(section, member, incarnation, number)) {
+      this.malformedSections++
       return
     }
     const bytes = Uint8Array.from(section)
-    const received: Section = { member, incarnation, number, flow, bytes }
+    const received: Section = { member, incarnation, number, epoch, bytes }
     if (this.active) this.decide(term, received)
-    else this.keep(term, received)
+    else this.holdEarlySection(term, received)
   }
 
-  private keep(term: number, section: Section): void {
-    if (this.premature[0] !== undefined && this.premature[0].term !== term) this.premature = []
-    const bytes = this.premature.reduce((sum, p) => sum + p.section.bytes.length, 0)
-    if (bytes < MAX_WAITING_BYTES) this.premature.push({ term, section })
+  private holdEarlySection(term: number, section: Section): void {
+    if (this.earlySections[0] !== undefined && this.earlySections[0].term !== term) this.earlySections = []
+    const bytes = this.earlySections.reduce((sum, p) => sum + p.section.bytes.length, 0)
+    if (bytes < MAX_WAITING_BYTES) this.earlySections.push({ term, section })
   }
 
   private decide(term: number, section: Section): void {
-    const { member, incarnation, number, flow } = section
-    const verdict = this.expected.judge(term, member, incarnation, number, flow)
-    if (verdict === 'early') this.early++
-    if (verdict === 'refused') this.repeatRejection(member, incarnation, flow)
-    if (verdict !== 'take') return
-    if (this.refusing) this.refuse(member, incarnation, number, flow)
+    const { member, incarnation, number, epoch } = section
+    const verdict = this.expected.classify(term, member, incarnation, number, epoch)
+    if (verdict === 'early') this.earlySectionCount++
+    if (verdict === 'refused') this.repeatRejection(member, incarnation, epoch)
+    if (verdict !== 'accept') return
+    if (this.rejectingChanges) this.reject(member, incarnation, number, epoch)
     else if (this.waitingBytes < MAX_WAITING_BYTES) this.enqueue(section)
   }
 
-  private own(number: number, bytes: Uint8Array): void {
+  private enqueueOwnBatch(number: number, bytes: Uint8Array): void {
     const { id: member, incarnation, forward } = this.o
-    this.enqueue({ member, incarnation, number, flow: forward.batches.flow, bytes })
+    this.enqueue({ member, incarnation, number, epoch: forward.batches.epoch, bytes })
   }
 
   private enqueue(s: Section): void {
-    this.expected.took(s.member, s.incarnation, s.number, s.flow)
+    this.expected.recordAccepted(s.member, s.incarnation, s.number, s.epoch)
     this.waiting.push(s)
     this.waitingBytes += s.bytes.length
   }
 
   /** Sets whether no majority can write to disk. While true, queued and incoming batches are rejected. */
-  setRefusing(refusing: boolean): void {
-    this.refusing = refusing
+  setRejectingChanges(refusing: boolean): void {
+    this.rejectingChanges = refusing
     if (!refusing) return
-    this.o.feed.refuseWaiting()
-    this.o.feed.tell()
+    this.o.feed.rejectWaiting()
+    this.o.feed.publishOutcomes()
     const seen = new Set<number>()
     const queued = this.waiting
     this.clear()
@@ -229,18 +229,18 @@ export class Leading<T> implements Omit<Source, 'configured'> {
       // Rejecting a member's oldest batch also rejects its later ones.
       if (seen.has(s.member)) continue
       seen.add(s.member)
-      this.refuse(s.member, s.incarnation, s.number, s.flow)
+      this.reject(s.member, s.incarnation, s.number, s.epoch)
     }
   }
 
-  private refuse(member: number, incarnation: number, number: number, flow: number): void {
-    this.refused++
-    this.expected.refuse(member, incarnation, number, flow)
-    if (member === this.o.id) this.o.forward.refuse(flow, number)
-    else this.o.notice(member, incarnation, wireNumber(flow, number))
+  private reject(member: number, incarnation: number, number: number, epoch: number): void {
+    this.rejected++
+    this.expected.reject(member, incarnation, number, epoch)
+    if (member === this.o.id) this.o.forward.reject(epoch, number)
+    else this.o.sendRejection(member, incarnation, wireNumber(epoch, number))
   }
 
-  private repeatRejection(member: number, incarnation: number, flow: number): void {
-    this.o.notice(member, incarnation, wireNumber(flow, this.expected.next(member)))
+  private repeatRejection(member: number, incarnation: number, epoch: number): void {
+    this.o.sendRejection(member, incarnation, wireNumber(epoch, this.expected.next(member)))
   }
 }

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { Linger } from './linger.ts'
 
 const after = (linger: Linger, cycles: number, ms: number): number => {
-  for (let i = 0; i < cycles; i++) linger.took(ms)
+  for (let i = 0; i < cycles; i++) linger.recordCycle(ms)
   return linger.ms
 }
 

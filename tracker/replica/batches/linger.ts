@@ -21,7 +21,7 @@ export class Linger {
   }
 
   /** Records a cycle's duration, from its start to the end of its disk write. */
-  took(ms: number): void {
+  recordCycle(ms: number): void {
     this.cycleMs += (ms - this.cycleMs) * SMOOTHING
     this.ms = Math.min(Math.max(CYCLES * this.cycleMs, this.minMs), MAX_FACTOR * this.minMs)
   }

@@ -6,27 +6,27 @@ import type { Entry } from '@skep/raft'
 import { ENTRY_NORMAL } from '@skep/raft'
 
 export type Outcome = 'committed' | 'refused' | 'unknown'
-type Done = (outcome: Outcome) => void
-type Waiting = { readonly index: number; readonly term: number; readonly done: Done }
+type OutcomeCallback = (outcome: Outcome) => void
+type PendingProposal = { readonly index: number; readonly term: number; readonly done: OutcomeCallback }
 
 export class Proposals {
   /** Proposals since the last Ready, in order. `done` is null if the outcome is tracked elsewhere. */
-  private unplaced: { readonly term: number; readonly change: boolean; readonly done: Done | null }[] = []
-  private readonly waiting: Waiting[] = []
+  private unindexed: { readonly term: number; readonly change: boolean; readonly done: OutcomeCallback | null }[] = []
+  private readonly waiting: PendingProposal[] = []
 
   /** Records a proposal that the core accepted in `term`. `change` is true for a configuration change. */
-  took(term: number, change: boolean, done: Done | null): void {
-    this.unplaced.push({ term, change, done })
+  recordAccepted(term: number, change: boolean, done: OutcomeCallback | null): void {
+    this.unindexed.push({ term, change, done })
   }
 
   /**
    * Matches new proposals to the entries of a Ready to learn their indexes. Only a term's leader creates its
    * entries, so they appear in proposal order.
    */
-  place(entries: readonly Entry[]): void {
-    if (this.unplaced.length === 0) return
+  assignIndexes(entries: readonly Entry[]): void {
+    if (this.unindexed.length === 0) return
     const at = new Map<string, number>()
-    for (const { term, change, done } of this.unplaced) {
+    for (const { term, change, done } of this.unindexed) {
       const key = `${term} ${change}`
       const from = at.get(key) ?? 0
       const found = entries.findIndex((e, i) => i >= from && e.term === term && isOurs(e, change))
@@ -36,12 +36,12 @@ export class Proposals {
       if (found < 0) done('unknown')
       else this.waiting.push({ index: entries[found]!.index, term, done })
     }
-    this.unplaced = []
+    this.unindexed = []
     this.waiting.sort((a, b) => a.index - b.index)
   }
 
   /** Resolves the proposals up to an applied entry. */
-  settle(index: number, term: number): void {
+  resolveApplied(index: number, term: number): void {
     for (let w = this.waiting[0]; w !== undefined && w.index <= index; w = this.waiting[0]) {
       this.waiting.shift()
       // Another term's entry is at its index, so the proposal can never commit.
@@ -58,7 +58,7 @@ export class Proposals {
   /** Resolves all pending proposals as 'unknown'. */
   abandon(): void {
     for (const w of this.waiting.splice(0)) w.done('unknown')
-    this.unplaced = this.unplaced.map((u) => {
+    this.unindexed = this.unindexed.map((u) => {
       u.done?.('unknown')
       return { ...u, done: null }
     })

@@ -3,12 +3,12 @@
 import type { ConfState, Entry } from '@skep/raft'
 
 /** Supplies entries while this replica is the leader. */
-export interface Source {
+export interface EntrySource {
   /**
    * Returns the time at which the next entry is due. A result at or before `nowMs` means now. Infinity means
    * that nothing is scheduled.
    */
-  due(nowMs: number): number
+  nextDueMs(nowMs: number): number
   /** Returns the next entry, which the caller copies, or null if there is none. */
   next(nowMs: number): Uint8Array | null
   /** Reports whether that entry was appended. If it was not, offer it again later. */

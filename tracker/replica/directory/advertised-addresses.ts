@@ -21,7 +21,7 @@ export type AdvertisedAddress = {
  * State of an incarnation: current (`counts`), not yet confirmed by a leader (`open`), or superseded
  * (`past`).
  */
-export type IncarnationState = 'counts' | 'open' | 'past'
+export type IncarnationState = 'current' | 'unconfirmed' | 'superseded'
 
 /** Maximum number of incarnations kept per member. */
 const MAX_INCARNATIONS = 3
@@ -35,24 +35,24 @@ export class AdvertisedAddresses {
   }
 
   /** Records an advertised address. An incarnation's first address is kept; only `seen` can be set later. */
-  hear(directory: Directory, advertised: AdvertisedAddress): void {
+  record(directory: Directory, advertised: AdvertisedAddress): void {
     const member = directory.members.find((m) => m.id === advertised.id)
     if (member === undefined || addressOf(advertised.address) === null) return
     const before = this.advertised.get(advertised.id) ?? []
     const same = before.find((w) => w.nonce === advertised.nonce)
-    const stays = same !== undefined && same.incarnation >= advertised.incarnation
-    if (stays && (same.seen === advertised.seen || same.address !== advertised.address)) return
-    const record = stays ? { ...same, seen: true } : advertised
+    const keepsExisting = same !== undefined && same.incarnation >= advertised.incarnation
+    if (keepsExisting && (same.seen === advertised.seen || same.address !== advertised.address)) return
+    const record = keepsExisting ? { ...same, seen: true } : advertised
     const others = before.filter((w) => w !== same)
-    this.advertised.set(advertised.id, this.inOrder([record, ...others]).slice(0, MAX_INCARNATIONS))
+    this.advertised.set(advertised.id, this.sortByState([record, ...others]).slice(0, MAX_INCARNATIONS))
     for (const id of this.advertised.keys())
       if (this.advertised.size > MAX_MEMBERS) this.advertised.delete(id)
   }
 
   /** Sorts by incarnation state, the current one first, then by descending incarnation. */
-  private inOrder(starts: readonly AdvertisedAddress[]): AdvertisedAddress[] {
-    const rank = (w: AdvertisedAddress): number => ['past', 'open', 'counts'].indexOf(this.stateOf(w))
-    return starts.toSorted((a, b) => rank(b) - rank(a) || b.incarnation - a.incarnation)
+  private sortByState(incarnations: readonly AdvertisedAddress[]): AdvertisedAddress[] {
+    const rank = (w: AdvertisedAddress): number => ['superseded', 'unconfirmed', 'current'].indexOf(this.stateOf(w))
+    return incarnations.toSorted((a, b) => rank(b) - rank(a) || b.incarnation - a.incarnation)
   }
 
   /**
@@ -60,26 +60,26 @@ export class AdvertisedAddresses {
    * included if there is no leader (`leader` is 0) or they belong to the leader, because members could not
    * find each other otherwise.
    */
-  moved(directory: Directory, leader: number): AdvertisedAddress[] {
-    return this.elsewhere(directory, leader, false)
+  changed(directory: Directory, leader: number): AdvertisedAddress[] {
+    return this.differingAddresses(directory, leader, false)
   }
 
   /**
    * Returns the extra addresses to dial. Unlike `moved`, it includes unconfirmed incarnations that connected
    * directly.
    */
-  dialled(directory: Directory, leader: number): AdvertisedAddress[] {
-    return this.elsewhere(directory, leader, true)
+  toDial(directory: Directory, leader: number): AdvertisedAddress[] {
+    return this.differingAddresses(directory, leader, true)
   }
 
   /** Returns, per member, the address of the current incarnation, then that of a usable unconfirmed one. */
-  private elsewhere(directory: Directory, leader: number, seen: boolean): AdvertisedAddress[] {
+  private differingAddresses(directory: Directory, leader: number, seen: boolean): AdvertisedAddress[] {
     return directory.members.flatMap(({ id, address }) => {
-      const starts = this.inOrder(this.advertised.get(id) ?? [])
-      const current = starts.find((w) => this.stateOf(w) === 'counts')
+      const incarnations = this.sortByState(this.advertised.get(id) ?? [])
+      const current = incarnations.find((w) => this.stateOf(w) === 'current')
       const allowUnconfirmed = leader === 0 || leader === id
-      const open = starts.find(
-        (w) => this.stateOf(w) === 'open' && (allowUnconfirmed || (seen && w.seen === true)),
+      const open = incarnations.find(
+        (w) => this.stateOf(w) === 'unconfirmed' && (allowUnconfirmed || (seen && w.seen === true)),
       )
       return [current, open].filter((w) => w !== undefined && w.address !== address) as AdvertisedAddress[]
     })

@@ -19,7 +19,7 @@ export type Member = {
 }
 
 /** A removed member. Its ID is never reused. */
-export type Removed = {
+export type RemovedMember = {
   readonly id: number
   readonly name: string
   /** Index of the entry that removed it, or 0 if unknown. */
@@ -30,7 +30,7 @@ export type Directory = {
   /** Sorted by ID. */
   readonly members: readonly Member[]
   /** Oldest first. */
-  readonly removed: readonly Removed[]
+  readonly removed: readonly RemovedMember[]
 }
 
 /**
@@ -72,22 +72,22 @@ const decodeContext = (context: Uint8Array): readonly Member[] => {
 const memberOf = (value: unknown): Member[] => {
   const { id, name, address, learner, number } = (value ?? {}) as Record<string, unknown>
   if (!Number.isSafeInteger(id) || typeof name !== 'string' || typeof address !== 'string') return []
-  const called = Number.isSafeInteger(number) && (number as number) > 0 ? { number: number as number } : {}
-  return [{ id: id as number, name, address, ...(learner === true ? { learner } : {}), ...called }]
+  const numberField = Number.isSafeInteger(number) && (number as number) > 0 ? { number: number as number } : {}
+  return [{ id: id as number, name, address, ...(learner === true ? { learner } : {}), ...numberField }]
 }
 
 /**
  * Returns the directory after a configuration change. `entry` is null for a restored snapshot. Members
  * missing from `confState` move to `removed`. The result is deterministic.
  */
-export const configured = (before: Directory, confState: ConfState, entry: Entry | null): Directory => {
+export const applyConfiguration = (before: Directory, confState: ConfState, entry: Entry | null): Directory => {
   const change = entry === null ? null : confChangeOf(entry)
   const updated = new Map(decodeContext(change?.context ?? new Uint8Array()).map((m) => [m.id, m]))
   const known = new Map(before.members.map((m) => [m.id, m]))
   const ids = new Set(idsOf(confState))
   const members = [...ids].map((id) => updated.get(id) ?? known.get(id) ?? { id, name: '', address: '' })
-  const gone = before.members.filter((m) => !ids.has(m.id))
-  const removed = [...before.removed, ...gone.map(({ id, name }) => ({ id, name, index: entry?.index ?? 0 }))]
+  const removedMembers = before.members.filter((m) => !ids.has(m.id))
+  const removed = [...before.removed, ...removedMembers.map(({ id, name }) => ({ id, name, index: entry?.index ?? 0 }))]
   return { members: byId(members), removed: removed.slice(-MAX_REMOVED) }
 }
 
@@ -138,7 +138,7 @@ export const REMOVED_MESSAGE =
  * (`applied` 0) accepts every authenticated replica of its cluster. Otherwise an unknown member is accepted
  * only if it advertises an address (see tracker/replica/membership/unknown-members.ts).
  */
-export const admission = (
+export const checkAdmission = (
   directory: Directory,
   confState: ConfState,
   applied: number,
@@ -152,7 +152,7 @@ export const admission = (
   if (removed !== undefined)
     return {
       code: 'removed member',
-      sentence:
+      message:
         `${who} was removed from this cluster by log entry ${removed.index}, and member IDs are never reused. ` +
         'To rejoin as a new member, stop it, delete its data directory and start it with --join.',
     }
@@ -161,6 +161,6 @@ export const admission = (
   if (addressOf(hello.address ?? '') !== null) return null
   return {
     code: 'unknown member',
-    sentence: `${who} is not in the cluster configuration as of log entry ${applied}: it has not been added yet, or this member is behind`,
+    message: `${who} is not in the cluster configuration as of log entry ${applied}: it has not been added yet, or this member is behind`,
   }
 }

@@ -26,19 +26,19 @@ export type KnownIncarnation = {
 export type IncarnationContext = {
   readonly name: string
   /** True if this member is the leader, so that its rejections are final. */
-  readonly leads: boolean
+  readonly isLeader: boolean
   /**
    * True if the connecting member's ID is the leader's. Rejecting a second incarnation of the leader is final
    * too.
    */
-  readonly leader: boolean
+  readonly isLeaderId: boolean
   /** The connecting member's match index, or 0 if it has none or this member is not the leader. */
   readonly match: number
   /**
    * Another connected incarnation of the same member, or null. `alive` is true if it has responded since the
    * new one connected.
    */
-  readonly other: { readonly alive: boolean } | null
+  readonly rival: { readonly alive: boolean } | null
 }
 
 /**
@@ -60,8 +60,8 @@ const REMEDY =
   'directory was rolled back, stop it, delete the directory and start it with --join to replace the member ' +
   '(or run `skep ctl remove NAME` on another replica to remove the member).'
 
-const staleCopyMessage = (who: string, why: string): string =>
-  `${who} is running from an outdated copy of its data directory: ${why}. The copy lacks data that the member acknowledged later. ${REMEDY}`
+const staleCopyMessage = (who: string, reason: string): string =>
+  `${who} is running from an outdated copy of its data directory: ${reason}. The copy lacks data that the member acknowledged later. ${REMEDY}`
 
 const duplicateMessage = (who: string): string =>
   `${who} is running twice: another process with a copy of the same data directory is connected. ${REMEDY}`
@@ -95,10 +95,10 @@ export const foreignBatchMessage = (incarnation: number, number: number): string
 
 export class IncarnationRegistry {
   private readonly self: number
-  readonly life: IncarnationInfo
+  readonly ownIncarnation: IncarnationInfo
   private readonly known = new Map<number, KnownIncarnation>()
   /** The incarnation of each member that was admitted last, possibly not yet confirmed by a leader. */
-  private readonly present = new Map<number, IncarnationInfo>()
+  private readonly admitted = new Map<number, IncarnationInfo>()
   /** ID, term and incarnation nonce of the leader whose report was accepted last. */
   private lastLeader = { id: 0, term: 0, nonce: '' }
   /** The reason why this data directory must not be used again, or ''. */
@@ -106,15 +106,15 @@ export class IncarnationRegistry {
   /** Urgency of unsaved changes. 'now', used for a new incarnation, needs a synced write. */
   unsaved: '' | 'soon' | 'now' = ''
   /** Number of rejected connections. `refusedBecause` is the last reason. */
-  refused = 0
-  refusedBecause = ''
+  rejectedCount = 0
+  lastRejectionReason = ''
 
   /**
    * `stored` is the persisted output of `encode`. Throws if it marks this directory as permanently rejected.
    */
-  constructor(self: number, life: IncarnationInfo, stored: Uint8Array | null) {
+  constructor(self: number, info: IncarnationInfo, stored: Uint8Array | null) {
     this.self = self
-    this.life = life
+    this.ownIncarnation = info
     const { known, verdict } = decode(stored)
     if (verdict !== '') throw new IncarnationRejected(verdict)
     for (const k of known) this.known.set(k.id, k)
@@ -126,65 +126,65 @@ export class IncarnationRegistry {
   }
 
   /** Classifies an incarnation as current ('counts'), superseded ('past') or not yet decided ('open'). */
-  standing({
+  incarnationState({
     id,
     nonce,
     incarnation,
   }: Pick<AdvertisedAddress, 'id' | 'nonce' | 'incarnation'>): IncarnationState {
-    const current = id === this.self ? this.life : this.known.get(id)
-    if (current !== undefined && current.nonce === nonce) return 'counts'
-    if (current !== undefined && incarnation <= current.incarnation) return 'past'
-    return nonce === undefined ? 'counts' : 'open'
+    const current = id === this.self ? this.ownIncarnation : this.known.get(id)
+    if (current !== undefined && current.nonce === nonce) return 'current'
+    if (current !== undefined && incarnation <= current.incarnation) return 'superseded'
+    return nonce === undefined ? 'current' : 'unconfirmed'
   }
 
   /**
    * Checks a connecting incarnation. Returns the rejection, or null to admit it. The caller must then close
    * the connections of the member's other incarnations.
    */
-  judge(id: number, life: IncarnationInfo | null, facts: IncarnationContext): Rejection | null {
-    if (life === null) return null
-    const rejection = this.contradiction(id, life, facts)
+  check(id: number, info: IncarnationInfo | null, context: IncarnationContext): Rejection | null {
+    if (info === null) return null
+    const rejection = this.findConflict(id, info, context)
     if (rejection !== null) {
       if (rejection.code === 'held') return rejection
-      this.refused++
-      this.refusedBecause = rejection.sentence
+      this.rejectedCount++
+      this.lastRejectionReason = rejection.message
       return rejection
     }
-    this.present.set(id, life)
-    if (facts.leads) this.adopt(id, life)
+    this.admitted.set(id, info)
+    if (context.isLeader) this.adopt(id, info)
     return null
   }
 
-  private contradiction(id: number, life: IncarnationInfo, facts: IncarnationContext): Rejection | null {
+  private findConflict(id: number, info: IncarnationInfo, context: IncarnationContext): Rejection | null {
     const known = this.known.get(id)
-    if (known?.nonce === life.nonce) return null
-    const who = `"${facts.name}" (member ${id})`
-    const older = (why: string): Rejection => ({
+    if (known?.nonce === info.nonce) return null
+    const who = `"${context.name}" (member ${id})`
+    const staleCopyRejection = (reason: string): Rejection => ({
       code: 'older life',
-      sentence: staleCopyMessage(who, why),
-      final: facts.leads || (facts.leader && facts.other !== null),
+      message: staleCopyMessage(who, reason),
+      final: context.isLeader || (context.isLeaderId && context.rival !== null),
     })
-    if (known !== undefined && life.began < known.batch)
-      return older(
-        `its log had ${life.began} write batches at startup, but it had already synced batch ${known.batch}`,
+    if (known !== undefined && info.began < known.batch)
+      return staleCopyRejection(
+        `its log had ${info.began} write batches at startup, but it had already synced batch ${known.batch}`,
       )
-    if (facts.match > life.lastIndex)
-      return older(`its log ended at entry ${life.lastIndex} at startup, but it had already acknowledged entry ${facts.match}`)
-    if (known !== undefined && life.incarnation <= known.incarnation)
-      return older(`it started as incarnation ${life.incarnation}, but incarnation ${known.incarnation} has already connected`)
-    if (facts.other === null) return null
-    if (!facts.other.alive)
+    if (context.match > info.lastIndex)
+      return staleCopyRejection(`its log ended at entry ${info.lastIndex} at startup, but it had already acknowledged entry ${context.match}`)
+    if (known !== undefined && info.incarnation <= known.incarnation)
+      return staleCopyRejection(`it started as incarnation ${info.incarnation}, but incarnation ${known.incarnation} has already connected`)
+    if (context.rival === null) return null
+    if (!context.rival.alive)
       return {
         code: 'held',
-        sentence: `another incarnation of ${who} was connected a moment ago; checking whether it is still running`,
+        message: `another incarnation of ${who} was connected a moment ago; checking whether it is still running`,
       }
-    return { code: 'doubled', sentence: duplicateMessage(who), final: facts.leads || facts.leader }
+    return { code: 'doubled', message: duplicateMessage(who), final: context.isLeader || context.isLeaderId }
   }
 
-  private adopt(id: number, life: IncarnationInfo): void {
+  private adopt(id: number, info: IncarnationInfo): void {
     const known = this.known.get(id)
-    if (known?.nonce === life.nonce) return
-    this.put({ id, nonce: life.nonce, incarnation: life.incarnation, batch: life.began })
+    if (known?.nonce === info.nonce) return
+    this.put({ id, nonce: info.nonce, incarnation: info.incarnation, batch: info.began })
     this.unsaved = 'now'
   }
 
@@ -197,16 +197,16 @@ export class IncarnationRegistry {
    * On becoming leader, adopts the provisionally admitted incarnations that are still connected. A
    * disconnected one may be a copy that the last leader rejected, so it is checked again if it returns.
    */
-  onLeadershipChange(leads: boolean, isHere: (id: number, nonce: string) => boolean): void {
-    if (leads) for (const [id, life] of this.present) if (isHere(id, life.nonce)) this.adopt(id, life)
+  onLeadershipChange(leads: boolean, isConnected: (id: number, nonce: string) => boolean): void {
+    if (leads) for (const [id, info] of this.admitted) if (isConnected(id, info.nonce)) this.adopt(id, info)
   }
 
   /**
    * Returns the incarnations for this member's status report, its own first. `synced` is the number of its
    * durable log batches.
    */
-  tell(synced: number): KnownIncarnation[] {
-    const { nonce, incarnation } = this.life
+  toReport(synced: number): KnownIncarnation[] {
+    const { nonce, incarnation } = this.ownIncarnation
     return [{ id: this.self, nonce, incarnation, batch: synced }, ...this.known.values()]
   }
 
@@ -214,7 +214,7 @@ export class IncarnationRegistry {
    * Merges the incarnations in another member's report. `leader` is set if the sender is the current leader.
    * Returns the IDs of members that are connected with a superseded incarnation.
    */
-  told(
+  mergeReport(
     reported: readonly KnownIncarnation[],
     leader: { readonly id: number; readonly term: number } | null,
   ): number[] {
@@ -230,9 +230,9 @@ export class IncarnationRegistry {
       } else if (byLeader) {
         this.put(k)
         this.unsaved = 'now'
-        const here = this.present.get(k.id)
-        if (here === undefined || here.nonce === k.nonce) continue
-        this.present.delete(k.id)
+        const connected = this.admitted.get(k.id)
+        if (connected === undefined || connected.nonce === k.nonce) continue
+        this.admitted.delete(k.id)
         out.push(k.id)
       }
     }
@@ -248,31 +248,31 @@ export class IncarnationRegistry {
     { id, term }: { id: number; term: number },
   ): boolean {
     const nonce = reported.find((k) => k.id === id)?.nonce ?? ''
-    const { lastLeader: ruler } = this
-    if (ruler.id === id && ruler.term === term) return ruler.nonce === nonce
+    const { lastLeader: previousLeader } = this
+    if (previousLeader.id === id && previousLeader.term === term) return previousLeader.nonce === nonce
     this.lastLeader = { id, term, nonce }
     return true
   }
 
   /** Drops the record of a removed member, whose ID is never reused. */
   forget(id: number): void {
-    this.present.delete(id)
+    this.admitted.delete(id)
     if (this.known.delete(id)) this.unsaved ||= 'soon'
   }
 
   /** Marks this data directory as permanently rejected. `encode` includes the reason from now on. */
-  condemn(sentence: string): void {
-    this.verdict = sentence
+  markRejected(message: string): void {
+    this.verdict = message
     this.unsaved = 'now'
   }
 
   /** Persists unsaved changes, unless the log is currently failing. */
-  async save(log: Pick<LogStore, 'setLives' | 'failed'>): Promise<void> {
+  async save(log: Pick<LogStore, 'setIncarnations' | 'failed'>): Promise<void> {
     const { unsaved } = this
     if (unsaved === '' || log.failed !== null) return
     this.unsaved = ''
     // A failed write stays pending in the log until it recovers.
-    await log.setLives(this.encode(), unsaved === 'now').catch(() => {})
+    await log.setIncarnations(this.encode(), unsaved === 'now').catch(() => {})
   }
 
   /** Encodes the registry for storage: a little-endian CRC-32 of the rest, then JSON. */
@@ -289,16 +289,16 @@ export class IncarnationRegistry {
 /** Checks a connecting member's incarnation. Returns the rejection, or null to admit it. */
 export const admitIncarnation = (
   registry: IncarnationRegistry,
-  replica: Pick<Replica, 'leads' | 'status' | 'progress'>,
+  replica: Pick<Replica, 'isLeader' | 'status' | 'progress'>,
   hello: Pick<Hello, 'from' | 'name' | 'life'>,
-  other: IncarnationContext['other'],
+  rival: IncarnationContext['rival'],
 ): Rejection | null => {
-  const { from, name, life = null } = hello
-  const acked = replica.status.role === 'leader' && life !== null ? replica.progress() : []
+  const { from, name, life: info = null } = hello
+  const acked = replica.status.role === 'leader' && info !== null ? replica.progress() : []
   const match = acked.find((p) => p.id === from)?.match ?? 0
-  return registry.judge(from, life, {
-    ...{ name, match, other, leads: replica.leads },
-    leader: replica.status.leader === from,
+  return registry.check(from, info, {
+    ...{ name, match, rival, isLeader: replica.isLeader },
+    isLeaderId: replica.status.leader === from,
   })
 }
 

@@ -6,8 +6,8 @@
 
 import { crc32 } from 'node:zlib'
 import type { ConfState, Entry } from '@skep/raft'
-import type { Machine, MachineSnapshot } from '../ready-loop/state-machine.ts'
-import { configured, type Directory } from './directory.ts'
+import type { StateMachine, MachineSnapshot } from '../ready-loop/state-machine.ts'
+import { applyConfiguration, type Directory } from './directory.ts'
 
 const MAGIC = 0x444d4b53 // "SKMD"
 const HEADER_BYTES = 8
@@ -17,15 +17,15 @@ const HEADER_BYTES = 8
  * callback runs when a member is removed, at the same entry on every replica, so that the machine can free
  * that member's state.
  */
-export class MembersMachine implements Machine {
-  private readonly machine: Machine
+export class MembersMachine implements StateMachine {
+  private readonly machine: StateMachine
   private readonly onRemoved: (id: number) => void
   directory: Directory
 
   /**
    * `directory` is the initial one, from bootstrap or the join response. Snapshots and log entries update it.
    */
-  constructor(machine: Machine, directory: Directory, onRemoved: (id: number) => void = () => {}) {
+  constructor(machine: StateMachine, directory: Directory, onRemoved: (id: number) => void = () => {}) {
     this.machine = machine
     this.directory = directory
     this.onRemoved = onRemoved
@@ -34,7 +34,7 @@ export class MembersMachine implements Machine {
   /** Applies a new configuration. `entry` is null if it came from a restored snapshot. */
   configured(confState: ConfState, entry: Entry | null): void {
     const before = this.directory
-    this.directory = configured(before, confState, entry)
+    this.directory = applyConfiguration(before, confState, entry)
     if (entry === null) return
     const now = new Set(this.directory.members.map((m) => m.id))
     for (const { id } of before.members) if (!now.has(id)) this.onRemoved(id)
@@ -48,8 +48,8 @@ export class MembersMachine implements Machine {
     this.machine.applied(index)
   }
 
-  get keeps(): number {
-    return this.machine.keeps ?? Number.POSITIVE_INFINITY
+  get oldestNeededIndex(): number {
+    return this.machine.oldestNeededIndex ?? Number.POSITIVE_INFINITY
   }
 
   snapshot(): MachineSnapshot {

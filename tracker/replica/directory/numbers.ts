@@ -5,7 +5,7 @@
 import type { Member } from './directory.ts'
 
 /** First cluster version whose directory stores numbers. Older versions would drop them. */
-export const NUMBERS_FROM = 3
+export const MEMBER_NUMBERS_MIN_VERSION = 3
 /** Maximum member number. */
 export const MAX_MEMBER_NUMBER = 65_535
 

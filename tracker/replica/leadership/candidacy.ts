@@ -11,7 +11,7 @@ export type CandidacyOptions = ElectionTimes & {
   /** Returns a member's priority. The member with the highest one campaigns first. */
   readonly preference: (id: number) => number
   /** True on the first start or for a single member, when no leader's lease can depend on this member. */
-  readonly quiet: boolean
+  readonly skipStartupWait: boolean
 }
 
 export class Candidacy {
@@ -27,25 +27,25 @@ export class Candidacy {
   /**
    * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
    */
-  unheard = 0
+  ignoredVoteRequests = 0
 
   constructor(options: CandidacyOptions, nowMs: number) {
     this.o = options
     this.election = new Election(options, nowMs)
-    if (options.quiet) this.election.never(nowMs)
-    this.silentUntilMs = options.quiet ? Number.NEGATIVE_INFINITY : nowMs + this.election.timeoutMs
+    if (options.skipStartupWait) this.election.skipInitialTimeout(nowMs)
+    this.silentUntilMs = options.skipStartupWait ? Number.NEGATIVE_INFINITY : nowMs + this.election.timeoutMs
   }
 
   /** Records the current leader. For 0 the previous leader is kept, because it is the one presumed dead. */
-  follows(leader: number): void {
+  setLeader(leader: number): void {
     if (leader !== 0) this.lastLeader = leader
   }
 
   /** Returns true if a message of this type must be ignored because the member has just restarted. */
-  isDeafTo(type: number, nowMs: number): boolean {
+  shouldIgnore(type: number, nowMs: number): boolean {
     if (nowMs >= this.silentUntilMs) return false
     if (type !== MSG_VOTE && type !== MSG_PRE_VOTE && type !== MSG_TIMEOUT_NOW) return false
-    this.unheard++
+    this.ignoredVoteRequests++
     return true
   }
 
@@ -53,19 +53,19 @@ export class Candidacy {
    * Returns the time of the next campaign if no leader is heard before then, or the time at which to check
    * again.
    */
-  at(getVoters: () => readonly number[], nowMs: number): number {
+  nextCampaignMs(getVoters: () => readonly number[], nowMs: number): number {
     // Fast path, since this runs on every iteration: skip the ranking while the leader is alive.
     if (nowMs < this.election.earliestMs) return this.election.earliestMs
     const voters = getVoters()
     const { id, preference } = this.o
     const rank = rankOf({ id, voters, leader: this.lastLeader, preference })
-    return Math.max(this.election.at(rank, voters.length), this.silentUntilMs)
+    return Math.max(this.election.nextCampaignMs(rank, voters.length), this.silentUntilMs)
   }
 
   /** Records a campaign. Returns true if it is the first since a leader was heard. */
-  stands(nowMs: number): boolean {
-    this.election.stood(nowMs)
+  recordCampaign(nowMs: number): boolean {
+    this.election.recordCampaign(nowMs)
     this.campaigns++
-    return this.election.first
+    return this.election.isFirstAttempt
   }
 }

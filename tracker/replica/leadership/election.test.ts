@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
 import { Election, rankOf } from './election.ts'
 import { LeadershipTransfer, successor } from './transfer.ts'
-import { ReadyVotes } from './ready-votes.ts'
+import { DiskHealth } from './ready-votes.ts'
 
 test('election timing (testdata/election.txt)', async () => {
   let election = new Election({ tickMs: 100, electionTicks: 20 }, 0)
@@ -24,21 +24,21 @@ test('election timing (testdata/election.txt)', async () => {
           { tickMs: integerOption(c, 'tick'), electionTicks: integerOption(c, 'ticks') },
           at,
         )
-        if (c.words.includes('fresh')) election.never(at)
+        if (c.words.includes('fresh')) election.skipInitialTimeout(at)
         return ''
       case 'heard':
-        election.heard(at)
+        election.resetTimer(at)
         return ''
       case 'voted':
-        election.rival(at, integerOption(c, 'voters'))
+        election.postpone(at, integerOption(c, 'voters'))
         return ''
       case 'stood':
-        election.stood(at)
+        election.recordCampaign(at)
         return ''
       case 'stands': {
         const many = integerOption(c, 'voters', 3)
         return integersOption(c, 'ranks')
-          .map((rank) => `rank ${rank}: ${election.at(rank, many)}`)
+          .map((rank) => `rank ${rank}: ${election.nextCampaignMs(rank, many)}`)
           .join('\n')
       }
       default:
@@ -48,19 +48,19 @@ test('election timing (testdata/election.txt)', async () => {
 })
 
 test('disk failure reports expire and count in both halves of a joint configuration', () => {
-  const votes = new ReadyVotes(2000)
+  const votes = new DiskHealth(2000)
   const conf = (voters: number[], votersOutgoing: number[] = []) => ({
     ...{ voters, votersOutgoing, learners: [], learnersNext: [], autoLeave: false },
   })
-  assert.equal(votes.heard(1, true, 0), true)
-  assert.equal(votes.heard(1, true, 10), false)
-  assert.equal(votes.majorityFails(conf([1, 2, 3]), 10), false)
-  votes.heard(2, true, 20)
-  assert.equal(votes.majorityFails(conf([1, 2, 3]), 20), true)
-  assert.equal(votes.majorityFails(conf([1, 2, 3, 4, 5]), 20), false)
-  assert.equal(votes.majorityFails(conf([3, 4, 5], [1, 2, 3]), 20), true)
-  assert.equal(votes.majorityFails(conf([1, 2, 3]), 2015), false, 'the failure report of the first member has expired')
-  assert.equal(votes.heard(2, false, 2016), true)
+  assert.equal(votes.record(1, true, 0), true)
+  assert.equal(votes.record(1, true, 10), false)
+  assert.equal(votes.isMajorityFailing(conf([1, 2, 3]), 10), false)
+  votes.record(2, true, 20)
+  assert.equal(votes.isMajorityFailing(conf([1, 2, 3]), 20), true)
+  assert.equal(votes.isMajorityFailing(conf([1, 2, 3, 4, 5]), 20), false)
+  assert.equal(votes.isMajorityFailing(conf([3, 4, 5], [1, 2, 3]), 20), true)
+  assert.equal(votes.isMajorityFailing(conf([1, 2, 3]), 2015), false, 'the failure report of the first member has expired')
+  assert.equal(votes.record(2, false, 2016), true)
   assert.ok(votes.isReady(2, 2016))
 })
 
@@ -78,7 +78,7 @@ test('the successor is the preferred voter among those that are active, healthy 
     progress(5, 100, { recentActive: false }),
     progress(6, 100),
   ]
-  const choose = (fit: (id: number) => boolean) => successor(1, 100, 10, all, fit, (id) => id)
+  const choose = (eligible: (id: number) => boolean) => successor(1, 100, 10, all, eligible, (id) => id)
   assert.equal(
     choose(() => true),
     6,
@@ -94,14 +94,14 @@ test('the successor is the preferred voter among those that are active, healthy 
 })
 
 test('a leadership transfer waits for proposals to apply, is requested once, and times out', () => {
-  const facts = { nowMs: 0, leads: true, term: 3, applied: 9, lastIndex: 10, transferee: 0 }
+  const facts = { nowMs: 0, isLeader: true, term: 3, applied: 9, lastIndex: 10, transferee: 0 }
   const h = new LeadershipTransfer(2, 3, 2000)
   const both = [progress(1, 10), progress(2, 10)]
   assert.equal(h.step({ ...facts, progress: both }).kind, 'wait', 'not applied yet')
   assert.equal(h.step({ ...facts, applied: 10, progress: [progress(2, 9)] }).kind, 'wait')
   assert.deepEqual(h.step({ ...facts, applied: 10, progress: both }), { kind: 'move', to: 2 })
   assert.equal(h.step({ ...facts, transferee: 2, progress: both }).kind, 'wait')
-  assert.equal(h.step({ ...facts, leads: false, progress: [] }).kind, 'done')
+  assert.equal(h.step({ ...facts, isLeader: false, progress: [] }).kind, 'done')
   assert.equal(h.step({ ...facts, term: 4, progress: both }).kind, 'done')
   assert.match(JSON.stringify(h.step({ ...facts, progress: both })), /leadership transfer to member \d+ timed out/)
   const slow = new LeadershipTransfer(2, 3, 2000)

@@ -33,32 +33,32 @@ const [MARGIN_TICKS, MAX_MARGIN_MS] = [1.5, 20]
  */
 const MAX_RANK_SPACING_MS = 40
 /** The retry interval doubles after each run of this many campaigns, at most twice. */
-const TRIES_PER_BACKOFF = 4
+const ATTEMPTS_PER_BACKOFF = 4
 
 export type ElectionTimes = { readonly tickMs: number; readonly electionTicks: number }
 
 export class Election {
   private readonly times: ElectionTimes
-  private heardMs: number
-  private tries = 0
+  private lastContactMs: number
+  private attempts = 0
   private lastMs = Number.NEGATIVE_INFINITY
   private notBeforeMs = Number.NEGATIVE_INFINITY
 
   /** `heardMs` is the last time at which a leader was, or may have been, heard. */
-  constructor(times: ElectionTimes, heardMs: number) {
+  constructor(times: ElectionTimes, lastContactMs: number) {
     this.times = times
-    this.heardMs = heardMs
+    this.lastContactMs = lastContactMs
   }
 
   /** Skips the initial timeout, because there has never been a leader. */
-  never(nowMs: number): void {
-    this.heardMs = nowMs - this.timeoutMs - this.marginMs
+  skipInitialTimeout(nowMs: number): void {
+    this.lastContactMs = nowMs - this.timeoutMs - this.marginMs
     this.notBeforeMs = nowMs
   }
 
   /** True if at most one campaign has started since a leader was heard. */
-  get first(): boolean {
-    return this.tries <= 1
+  get isFirstAttempt(): boolean {
+    return this.attempts <= 1
   }
 
   get timeoutMs(): number {
@@ -71,35 +71,35 @@ export class Election {
 
   /** Earliest time at which any rank may campaign. */
   get earliestMs(): number {
-    return this.heardMs + this.timeoutMs
+    return this.lastContactMs + this.timeoutMs
   }
 
   /** Resets the election timer: the leader was heard, or this member has voted or is the leader. */
-  heard(nowMs: number): void {
-    this.heardMs = nowMs
-    this.tries = 0
+  resetTimer(nowMs: number): void {
+    this.lastContactMs = nowMs
+    this.attempts = 0
     this.lastMs = Number.NEGATIVE_INFINITY
   }
 
   /** Postpones campaigning by one round, because another member is campaigning. */
-  rival(nowMs: number, voters: number): void {
+  postpone(nowMs: number, voters: number): void {
     this.notBeforeMs = nowMs + voters * this.times.tickMs
   }
 
   /** Returns the time of the next campaign on this member's clock. */
-  at(rank: number, voters: number): number {
+  nextCampaignMs(rank: number, voters: number): number {
     if (rank < 0) return Number.POSITIVE_INFINITY
     const { tickMs } = this.times
     const rankDelayMs =
-      this.tries === 0 ? rank * Math.min(tickMs, MAX_RANK_SPACING_MS) : (voters + rank) * tickMs
+      this.attempts === 0 ? rank * Math.min(tickMs, MAX_RANK_SPACING_MS) : (voters + rank) * tickMs
     const first = this.earliestMs + this.marginMs + rankDelayMs
-    const doubled = Math.min(2, Math.floor(this.tries / TRIES_PER_BACKOFF))
+    const doubled = Math.min(2, Math.floor(this.attempts / ATTEMPTS_PER_BACKOFF))
     const again = this.lastMs + voters * tickMs * 2 ** doubled
     return Math.max(first, again, this.notBeforeMs + rank * tickMs)
   }
 
-  stood(nowMs: number): void {
+  recordCampaign(nowMs: number): void {
     this.lastMs = nowMs
-    this.tries++
+    this.attempts++
   }
 }

@@ -9,7 +9,7 @@ import { followerLeaseUntil, type LeaseGrant } from './lease.ts'
  */
 const MAX_PENDING_GRANTS = 64
 
-export class Grants {
+export class LeaseGrants {
   private readonly leaseMs: number
   private until = Number.NEGATIVE_INFINITY
   private waiting: { commit: number; untilMs: number }[] = []

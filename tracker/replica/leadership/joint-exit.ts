@@ -10,9 +10,9 @@
 
 import type { ConfState } from '@skep/raft'
 
-export class JointEnd {
+export class JointExit {
   /** Resolves when this member's leave-joint proposal is decided. Null if there is none in progress. */
-  underWay: Promise<void> | null = null
+  inProgress: Promise<void> | null = null
   private joint = false
   /** The only members that are sent entries until an entry after `index` commits. Null means all members. */
   private voters: ReadonlySet<number> | null = null
@@ -34,14 +34,14 @@ export class JointEnd {
 
   proposed(outcome: Promise<unknown>): void {
     const decided: Promise<void> = outcome.then(() => {
-      if (this.underWay === decided) this.underWay = null
+      if (this.inProgress === decided) this.inProgress = null
     })
-    this.underWay = decided
+    this.inProgress = decided
   }
 
   /** Stops waiting for the proposal. Called when leadership changes. */
   forget(): void {
-    this.underWay = null
+    this.inProgress = null
   }
 
   /** Records the configuration that resulted from entry `index`. */
@@ -52,7 +52,7 @@ export class JointEnd {
   }
 
   /** Returns true if `to` may be sent entries at commit index `commit`. */
-  admits(to: number, commit: number): boolean {
+  canSendEntries(to: number, commit: number): boolean {
     if (this.voters !== null && commit > this.index) this.voters = null
     return this.voters === null || this.voters.has(to)
   }

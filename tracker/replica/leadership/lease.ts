@@ -34,7 +34,7 @@ const majorityEcho = (
   return times[Math.floor(voters.length / 2)]!
 }
 
-export type LeaderFacts = {
+export type LeaderLeaseInput = {
   readonly self: number
   readonly nowMs: number
   readonly confState: ConfState
@@ -51,7 +51,7 @@ export type LeaderFacts = {
  * Returns the time at which the leader's lease ends. A joint configuration requires a majority of both
  * halves.
  */
-export const leaderLeaseUntil = (f: LeaderFacts): number => {
+export const leaderLeaseUntil = (f: LeaderLeaseInput): number => {
   if (!f.ownTermApplied || f.transferred) return Number.NEGATIVE_INFINITY
   const { voters, votersOutgoing } = f.confState
   // With a single voter, no other member can be elected.

@@ -5,10 +5,10 @@ import type { ConfState, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { Echoes, raftType } from '../transport/frames/echo.ts'
 import { type Frame, RAFT, type Stamp } from '../transport/frames/frame.ts'
-import { Grants } from './follower.ts'
+import { LeaseGrants } from './follower.ts'
 import { currentTenure, type LeaderTenure, leaderLeaseUntil, NO_TENURE } from './lease.ts'
 
-export type LeasesFacts = {
+export type LeaseInput = {
   readonly status: Status
   readonly nowMs: number
   readonly applied: number
@@ -18,39 +18,39 @@ export type LeasesFacts = {
   /** True if TimeoutNow was sent in this term. */
   readonly transferred: boolean
   /** If false, reads must not be served, regardless of the lease. */
-  readonly answers: boolean
+  readonly readsAllowed: boolean
 }
 
 export class Leases {
   private readonly self: number
   private readonly leaseMs: number
-  private readonly grants: Grants
+  private readonly grants: LeaseGrants
   private readonly keepalive: (to: number) => void
   /** Members that have been told about this term's lease. */
   private readonly notified = new Set<number>()
   private readonly echoes = new Echoes()
   private leader = 0
   /** Inputs of the last leader lease computation. `echoed` is true if a frame has arrived since. */
-  private lastInputs: LeasesFacts | null = null
+  private lastInputs: LeaseInput | null = null
   private echoed = true
   /** Time until which reads may be served, or -Infinity if there is no lease. */
   untilMs = Number.NEGATIVE_INFINITY
-  reign: LeaderTenure = NO_TENURE
+  tenure: LeaderTenure = NO_TENURE
 
   constructor(self: number, leaseMs: number, keepalive: (to: number) => void) {
     this.self = self
     this.leaseMs = leaseMs
-    this.grants = new Grants(leaseMs)
+    this.grants = new LeaseGrants(leaseMs)
     this.keepalive = keepalive
   }
 
   /** Updates the term and leader from the core's status. Returns true if the term changed. */
-  enter(status: Status): boolean {
+  updateTerm(status: Status): boolean {
     const newTerm = status.term !== this.echoes.term
     if (newTerm || status.leader !== this.leader) this.grants.clear()
     this.leader = status.leader
     if (newTerm) {
-      this.echoes.enter(status.term)
+      this.echoes.setTerm(status.term)
       this.notified.clear()
     }
     return newTerm
@@ -60,25 +60,25 @@ export class Leases {
    * Processes a frame after its Raft message has been stepped. Returns true if it is an append or heartbeat
    * from the leader, which resets the election timer.
    */
-  stepped(frame: Frame, status: Status, applied: number): boolean {
+  processFrame(frame: Frame, status: Status, applied: number): boolean {
     const leads = status.role === 'leader'
-    this.echoes.stepped(frame, leads)
+    this.echoes.recordFrame(frame, leads)
     this.echoed = true
     if (leads || frame.term !== status.term || frame.from !== status.leader) return false
     const { echoMs, leaseAgeMs: ageMs, commit } = frame
-    if (frame.leads && Number.isFinite(echoMs) && Number.isFinite(ageMs))
+    if (frame.isLeader && Number.isFinite(echoMs) && Number.isFinite(ageMs))
       this.grants.add({ echoMs, ageMs, commit }, applied)
     const type = frame.kind === RAFT ? raftType(frame.body) : -1
     return type === MSG_APP || type === MSG_HEARTBEAT
   }
 
-  renew(f: LeasesFacts): void {
+  renew(f: LeaseInput): void {
     const leads = f.status.role === 'leader'
-    this.reign = currentTenure(this.reign, f.status, f.nowMs)
+    this.tenure = currentTenure(this.tenure, f.status, f.nowMs)
     if (leads && !this.echoed && this.lastInputs !== null && same(f, this.lastInputs)) return
     this.lastInputs = leads ? f : null
     this.echoed = false
-    if (!f.answers) this.untilMs = Number.NEGATIVE_INFINITY
+    if (!f.readsAllowed) this.untilMs = Number.NEGATIVE_INFINITY
     else if (leads)
       this.untilMs = leaderLeaseUntil({
         ...f,
@@ -104,7 +104,7 @@ export class Leases {
   stamp(to: number, stamp: Stamp, status: Status, nowMs: number): void {
     const leads = status.role === 'leader'
     stamp.term = status.term
-    stamp.leads = leads
+    stamp.isLeader = leads
     stamp.leaseAgeMs = leads && nowMs < this.untilMs ? this.ageMs(nowMs) : Number.POSITIVE_INFINITY
     stamp.commit = leads ? status.commit : 0
     stamp.echoUs = this.echoes.echoFor(to)
@@ -126,9 +126,9 @@ export class Leases {
  * Returns true if the inputs yield the same leader lease. The current time does not matter, because leases
  * count from echoes.
  */
-const same = (a: LeasesFacts, b: LeasesFacts): boolean =>
+const same = (a: LeaseInput, b: LeaseInput): boolean =>
   a.status.term === b.status.term &&
   a.confState === b.confState &&
   a.ownTermApplied === b.ownTermApplied &&
   a.transferred === b.transferred &&
-  a.answers === b.answers
+  a.readsAllowed === b.readsAllowed

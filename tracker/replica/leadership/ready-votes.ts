@@ -4,32 +4,32 @@
 
 import type { ConfState } from '@skep/raft'
 
-export class ReadyVotes {
+export class DiskHealth {
   /** Expiry time of each member's failure report. */
-  private readonly failing = new Map<number, number>()
-  private readonly forgetMs: number
+  private readonly failingUntilMs = new Map<number, number>()
+  private readonly reportTtlMs: number
 
   /** A failure report expires after `forgetMs` unless it is repeated. */
   constructor(forgetMs: number) {
-    this.forgetMs = forgetMs
+    this.reportTtlMs = forgetMs
   }
 
   /** Records the readiness flag of a frame. Returns true if the member's state changed. */
-  heard(member: number, notReady: boolean, nowMs: number): boolean {
-    const was = this.failing.has(member)
-    if (notReady) this.failing.set(member, nowMs + this.forgetMs)
-    else if (was) this.failing.delete(member)
+  record(member: number, notReady: boolean, nowMs: number): boolean {
+    const was = this.failingUntilMs.has(member)
+    if (notReady) this.failingUntilMs.set(member, nowMs + this.reportTtlMs)
+    else if (was) this.failingUntilMs.delete(member)
     return was !== notReady
   }
 
   isReady(member: number, nowMs: number): boolean {
-    const until = this.failing.get(member)
+    const until = this.failingUntilMs.get(member)
     return until === undefined || until < nowMs
   }
 
   /** Returns true if no majority can write to disk, in either half of a joint configuration. */
-  majorityFails(confState: ConfState, nowMs: number): boolean {
-    if (this.failing.size === 0) return false
+  isMajorityFailing(confState: ConfState, nowMs: number): boolean {
+    if (this.failingUntilMs.size === 0) return false
     return [confState.voters, confState.votersOutgoing].some((voters) => {
       const ready = voters.filter((id) => this.isReady(id, nowMs)).length
       return voters.length > 0 && ready <= Math.floor(voters.length / 2)

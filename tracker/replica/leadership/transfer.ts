@@ -6,7 +6,7 @@ import type { Progress } from '@skep/raft'
 
 export type LeadershipTransferInput = {
   readonly nowMs: number
-  readonly leads: boolean
+  readonly isLeader: boolean
   readonly term: number
   readonly applied: number
   readonly lastIndex: number
@@ -20,7 +20,7 @@ export type LeadershipTransferStep =
   /** Ask Raft to transfer leadership to `to` now. */
   | { readonly kind: 'move'; readonly to: number }
   | { readonly kind: 'done' }
-  | { readonly kind: 'failed'; readonly why: string }
+  | { readonly kind: 'failed'; readonly reason: string }
 
 export class LeadershipTransfer {
   readonly to: number
@@ -35,14 +35,14 @@ export class LeadershipTransfer {
   }
 
   step(f: LeadershipTransferInput): LeadershipTransferStep {
-    if (!f.leads || f.term !== this.term) return { kind: 'done' }
+    if (!f.isLeader || f.term !== this.term) return { kind: 'done' }
     if (this.requested) {
       if (f.transferee !== 0) return { kind: 'wait' }
-      return { kind: 'failed', why: `the leadership transfer to member ${this.to} timed out` }
+      return { kind: 'failed', reason: `the leadership transfer to member ${this.to} timed out` }
     }
     const target = f.progress.find((p) => p.id === this.to)
     if (target === undefined || target.isLearner)
-      return { kind: 'failed', why: `member ${this.to} is not a voter` }
+      return { kind: 'failed', reason: `member ${this.to} is not a voter` }
     if (f.applied === f.lastIndex && target.match === f.lastIndex) {
       this.requested = true
       return { kind: 'move', to: this.to }
@@ -51,7 +51,7 @@ export class LeadershipTransfer {
     const behind = f.lastIndex - target.match
     return {
       kind: 'failed',
-      why: target.recentActive
+      reason: target.recentActive
         ? `member ${this.to} is ${behind} ${behind === 1 ? 'entry' : 'entries'} behind and did not catch up in time`
         : `member ${this.to} is not responding`,
     }
@@ -67,12 +67,12 @@ export const successor = (
   lastIndex: number,
   lag: number,
   progress: readonly Progress[],
-  fit: (id: number) => boolean,
+  eligible: (id: number) => boolean,
   preference: (id: number) => number,
 ): number => {
   let best = 0
   for (const p of progress) {
-    if (p.id === self || p.isLearner || !p.recentActive || p.match + lag < lastIndex || !fit(p.id)) continue
+    if (p.id === self || p.isLearner || !p.recentActive || p.match + lag < lastIndex || !eligible(p.id)) continue
     if (best === 0 || preference(p.id) > preference(best)) best = p.id
   }
   return best

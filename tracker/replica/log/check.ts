@@ -6,14 +6,14 @@ import { crc32 } from 'node:zlib'
 import type { KeyValue, LogDisk } from './disk.ts'
 import type { SnapshotRecord } from './log.ts'
 import { LogDamaged } from './log.ts'
-import type { Mark, Meta, Point } from './record.ts'
+import type { Mark, Meta, LogPosition } from './record.ts'
 import {
   decodeMark,
   decodeMeta,
   entryRange,
   getEntry,
   identityKey,
-  livesKey,
+  incarnationsKey,
   metaKey,
   snapshotKey,
 } from './record.ts'
@@ -24,18 +24,18 @@ export type CheckedLog = {
   readonly mark: Mark | null
   readonly snapshot: SnapshotRecord | null
   readonly identity: Uint8Array | null
-  readonly lives: Uint8Array | null
+  readonly incarnations: Uint8Array | null
   /** Stored size of each entry, oldest first. */
   readonly sizes: number[]
 }
 
-const ZERO_POINT: Point = { index: 0, term: 0, crc: 0 }
+const ZERO_POSITION: LogPosition = { index: 0, term: 0, crc: 0 }
 const EMPTY_META: Meta = {
   batch: 0,
-  synced: 0,
+  syncedBatch: 0,
   hardState: { term: 0, vote: 0, commit: 0 },
-  before: ZERO_POINT,
-  last: ZERO_POINT,
+  before: ZERO_POSITION,
+  last: ZERO_POSITION,
   incarnation: 0,
   snapshotIndex: 0,
   identityCrc: 0,
@@ -49,10 +49,10 @@ export const checkLog = async (
   disk: LogDisk,
   store: KeyValue,
   group: number,
-  fresh: boolean,
+  isNew: boolean,
 ): Promise<CheckedLog> => {
   const damaged = (what: string, location = ''): LogDamaged =>
-    new LogDamaged(location === '' ? disk.place : `${disk.place}, ${location}`, what)
+    new LogDamaged(location === '' ? disk.location : `${disk.location}, ${location}`, what)
   const markBytes = disk.readMark()
   const mark = markBytes === null ? null : decodeMark(markBytes)
   if (markBytes !== null && mark === null && markBytes.some((b) => b !== 0))
@@ -61,11 +61,11 @@ export const checkLog = async (
   if (metaBytes === undefined) {
     const left = await checkEntries(store, group, EMPTY_META, damaged, true)
     if (mark !== null || left.length > 0) throw damaged('the metadata record is missing from the key-value store')
-    return { meta: EMPTY_META, mark: null, snapshot: null, identity: null, lives: null, sizes: [] }
+    return { meta: EMPTY_META, mark: null, snapshot: null, identity: null, incarnations: null, sizes: [] }
   }
   const meta = decodeMeta(metaBytes)
   if (meta === null) throw damaged('the metadata record is corrupt', 'metadata record')
-  if (fresh) throw damaged('the directory contains records but no FORMAT file')
+  if (isNew) throw damaged('the directory contains records but no FORMAT file')
   if (mark === null && !isInitialMeta(meta)) throw damaged('the mark file is missing', 'mark file')
   if (mark !== null) checkAgainstMark(meta, mark, damaged)
   if (meta.last.index < meta.hardState.commit)
@@ -81,9 +81,9 @@ export const checkLog = async (
   if ((sealed === undefined ? 0 : crc32(sealed)) !== meta.identityCrc)
     throw damaged('the identity record of this replica is missing or corrupt', 'identity record')
   const identity = sealed === undefined ? null : Uint8Array.from(sealed)
-  const storedIncarnations = get(store, livesKey(group), damaged)
-  const lives = storedIncarnations === undefined ? null : Uint8Array.from(storedIncarnations)
-  return { meta, mark, snapshot, identity, lives, sizes }
+  const storedIncarnations = get(store, incarnationsKey(group), damaged)
+  const incarnations = storedIncarnations === undefined ? null : Uint8Array.from(storedIncarnations)
+  return { meta, mark, snapshot, identity, incarnations, sizes }
 }
 
 /**

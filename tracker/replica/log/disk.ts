@@ -34,12 +34,12 @@ export const MARK_SLOT_BYTES = 64
 
 export interface LogDisk {
   /** Location of the log, for error messages. */
-  readonly place: string
+  readonly location: string
   /**
    * Validates or initializes the directory. Returns true if it was empty. Throws LogLocked, LogFormat or
    * LogDamaged.
    */
-  claim(): Promise<boolean>
+  prepareDirectory(): Promise<boolean>
   openStore(): Promise<KeyValue>
   /** Returns the raw contents of both slots, or null if the mark file does not exist. */
   readMark(): Uint8Array | null

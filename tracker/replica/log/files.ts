@@ -15,7 +15,7 @@ import { crc32 } from 'node:zlib'
 import { readBulk, writeBulk } from './bulk-file.ts'
 import type { BlobWriter, KeyValue, LogDisk } from './disk.ts'
 import { MARK_SLOT_BYTES } from './disk.ts'
-import { LogDamaged, LogFormat, LogLocked } from './log.ts'
+import { LogDamaged, LogFormatUnsupported, LogLocked } from './log.ts'
 import { FORMAT } from './record.ts'
 
 /** Opens the key-value store in `dir`. `locked` creates the error to throw if another process holds it. */
@@ -28,8 +28,8 @@ const FORMAT_LINE = `${FORMAT} classic-level\n`
 export const fileDisk = (dir: string, openKeyValue: OpenKeyValue): LogDisk => new FileDisk(dir, openKeyValue)
 
 /** Returns the error for a directory whose format file contains `found`. */
-const formatError = (dir: string, found: string): LogFormat =>
-  new LogFormat(
+const formatError = (dir: string, found: string): LogFormatUnsupported =>
+  new LogFormatUnsupported(
     found.endsWith(' lmdb')
       ? `${dir} was written with --log-store lmdb, which this version does not support. The log is unchanged. ` +
           'In a cluster, replace this member with one that has an empty data directory. For a single replica, ' +
@@ -40,42 +40,42 @@ const formatError = (dir: string, found: string): LogFormat =>
   )
 
 class FileDisk implements LogDisk {
-  readonly place: string
+  readonly location: string
   private readonly openKeyValue: OpenKeyValue
   private markFd = -1
 
   constructor(dir: string, openKeyValue: OpenKeyValue) {
-    this.place = dir
+    this.location = dir
     this.openKeyValue = openKeyValue
   }
 
-  async claim(): Promise<boolean> {
-    await mkdir(this.place, { recursive: true })
-    const format = await readFile(join(this.place, 'FORMAT'), 'utf8').catch(nullIfMissing)
-    if (format !== null && format !== FORMAT_LINE) throw formatError(this.place, format.trim())
+  async prepareDirectory(): Promise<boolean> {
+    await mkdir(this.location, { recursive: true })
+    const format = await readFile(join(this.location, 'FORMAT'), 'utf8').catch(nullIfMissing)
+    if (format !== null && format !== FORMAT_LINE) throw formatError(this.location, format.trim())
     if (format === null) {
-      const rest = (await readdir(this.place)).filter((name) => name !== 'lost+found' && name !== 'owner')
+      const rest = (await readdir(this.location)).filter((name) => name !== 'lost+found' && name !== 'owner')
       if (rest.length > 0) {
         const what = rest.slice(0, 3).join(', ')
-        throw new LogDamaged(`${this.place}, file FORMAT`, `the FORMAT file is missing, but the directory contains ${what}`)
+        throw new LogDamaged(`${this.location}, file FORMAT`, `the FORMAT file is missing, but the directory contains ${what}`)
       }
-      await writeSynced(join(this.place, 'FORMAT'), FORMAT_LINE)
-    } else await syncFile(join(this.place, 'FORMAT'))
+      await writeSynced(join(this.location, 'FORMAT'), FORMAT_LINE)
+    } else await syncFile(join(this.location, 'FORMAT'))
     // Sync even if the file existed, because the process that wrote it may have died before syncing.
-    await syncFile(this.place)
+    await syncFile(this.location)
     return format === null
   }
 
   async openStore(): Promise<KeyValue> {
-    const owner = await readFile(join(this.place, 'owner'), 'utf8').catch(nullIfMissing)
+    const owner = await readFile(join(this.location, 'owner'), 'utf8').catch(nullIfMissing)
     const kv = await this.openKeyValue(
-      join(this.place, 'store'),
-      (cause) => new LogLocked(this.place, owner?.trim() ?? '', { cause }),
+      join(this.location, 'store'),
+      (cause) => new LogLocked(this.location, owner?.trim() ?? '', { cause }),
     )
-    await mkdir(join(this.place, 'snapshots'), { recursive: true })
+    await mkdir(join(this.location, 'snapshots'), { recursive: true })
     const text = `process ${process.pid} on ${hostname()} since ${new Date().toISOString()}\n`
     // The owner file is informational, and a full disk must not prevent opening the log.
-    await writeFile(join(this.place, 'owner'), text).catch(() => {})
+    await writeFile(join(this.location, 'owner'), text).catch(() => {})
     return kv
   }
 
@@ -83,7 +83,7 @@ class FileDisk implements LogDisk {
     if (this.markFd >= 0) closeSync(this.markFd)
     this.markFd = -1
     try {
-      this.markFd = openSync(join(this.place, 'mark'), 'r+')
+      this.markFd = openSync(join(this.location, 'mark'), 'r+')
     } catch (error) {
       return nullIfMissing(error)
     }
@@ -93,18 +93,18 @@ class FileDisk implements LogDisk {
 
   writeMark(slot: number, bytes: Uint8Array): void {
     if (this.markFd < 0) {
-      this.markFd = openSync(join(this.place, 'mark'), 'w+')
+      this.markFd = openSync(join(this.location, 'mark'), 'w+')
       writeSync(this.markFd, Buffer.alloc(2 * MARK_SLOT_BYTES), 0, 2 * MARK_SLOT_BYTES, 0)
     }
     writeSync(this.markFd, bytes, 0, bytes.byteLength, slot * MARK_SLOT_BYTES)
   }
 
   syncMark(): Promise<void> {
-    return syncFile(join(this.place, 'mark'))
+    return syncFile(join(this.location, 'mark'))
   }
 
   async createBlob(name: string): Promise<BlobWriter> {
-    const dir = join(this.place, 'snapshots')
+    const dir = join(this.location, 'snapshots')
     const part = join(dir, `${name}.part`)
     const file = await writeBulk(part)
     return {
@@ -122,15 +122,15 @@ class FileDisk implements LogDisk {
   }
 
   readBlob(name: string): Promise<AsyncIterable<Uint8Array> | null> {
-    return readBulk(join(this.place, 'snapshots', name)).catch(nullIfMissing)
+    return readBulk(join(this.location, 'snapshots', name)).catch(nullIfMissing)
   }
 
   async listBlobs(): Promise<string[]> {
-    return (await readdir(join(this.place, 'snapshots')).catch(nullIfMissing)) ?? []
+    return (await readdir(join(this.location, 'snapshots')).catch(nullIfMissing)) ?? []
   }
 
   async removeBlob(name: string): Promise<void> {
-    await rm(join(this.place, 'snapshots', name), { force: true })
+    await rm(join(this.location, 'snapshots', name), { force: true })
   }
 
   bootNumber(): number {
@@ -144,12 +144,12 @@ class FileDisk implements LogDisk {
   async release(): Promise<void> {
     if (this.markFd >= 0) closeSync(this.markFd)
     this.markFd = -1
-    await rm(join(this.place, 'owner'), { force: true })
+    await rm(join(this.location, 'owner'), { force: true })
   }
 
   async destroy(): Promise<void> {
     for (const name of ['store', 'snapshots', 'mark', 'owner', 'FORMAT'])
-      await rm(join(this.place, name), { recursive: true, force: true })
+      await rm(join(this.location, name), { recursive: true, force: true })
   }
 }
 

@@ -7,7 +7,7 @@ import type { LogStore } from './log.ts'
  * Initializes an empty log with the cluster's first configuration, as a snapshot at index 1, term 1.
  * Idempotent.
  */
-export const begin = async (
+export const initializeLog = async (
   log: Pick<LogStore, 'snapshot' | 'createSnapshot' | 'append'>,
   voters: readonly number[],
   learners: readonly number[] = [],

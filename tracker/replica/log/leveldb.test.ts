@@ -9,7 +9,7 @@ import { test } from 'node:test'
 import { levelDisk } from './leveldb.ts'
 import { CONF, describeLog, entries, logCases, OPTIONS } from './log.case.ts'
 import type { LogStore } from './log.ts'
-import { LogDamaged, LogFormat } from './log.ts'
+import { LogDamaged, LogFormatUnsupported } from './log.ts'
 import { FORMAT } from './record.ts'
 import { openLog } from './store.ts'
 
@@ -119,7 +119,7 @@ test('a bit flip in any file is either harmless or detected', () =>
           for await (const _ of log.readSnapshot(log.snapshot!));
           same++
         } catch (error) {
-          assert.ok(error instanceof LogDamaged || error instanceof LogFormat, `${name} ${offset}: ${error}`)
+          assert.ok(error instanceof LogDamaged || error instanceof LogFormatUnsupported, `${name} ${offset}: ${error}`)
           detected++
         } finally {
           await log?.close()
@@ -153,7 +153,7 @@ test('a directory with another format is rejected', () =>
     const log = await openLog(levelDisk(dir), OPTIONS)
     await log.close()
     await writeFile(join(dir, 'FORMAT'), 'skep log 9 classic-level\n')
-    await assert.rejects(openLog(levelDisk(dir), OPTIONS), LogFormat)
+    await assert.rejects(openLog(levelDisk(dir), OPTIONS), LogFormatUnsupported)
   }))
 
 test('a directory written with lmdb is left unchanged, and the error says how to migrate', () =>

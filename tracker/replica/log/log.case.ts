@@ -16,7 +16,7 @@ export type LogLocation = {
   remove(): Promise<void>
 }
 
-export const OPTIONS = { group: 0, loose: false }
+export const OPTIONS = { group: 0, allowUnsyncedWrites: false }
 export const CONF = { voters: [1], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false }
 
 export const entry = (index: number, term: number, size = 10): Entry => ({
@@ -43,7 +43,7 @@ export const describeLog = (log: LogStore): unknown => ({
 })
 
 /** Wraps a disk so that its store fails as `fault.now` specifies. */
-export const faulty = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after' | 'open' }): LogDisk => {
+export const withFault = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after' | 'open' }): LogDisk => {
   const openStore = async (): Promise<KeyValue> => {
     if (fault.now === 'open') throw new Error('ENOSPC: no space left on device')
     const kv = await disk.openStore()
@@ -331,8 +331,8 @@ const snapshotCases = (withLocation: Cases, put: Put): void => {
 const failureCases = (withLocation: Cases, put: Put): void => {
   for (const now of ['before', 'after', 'open'] as const)
     withLocation(`a failed write (${now}) stays pending until the log recovers`, async (at) => {
-      const fault: Parameters<typeof faulty>[1] = { now: 'none' }
-      const log = await openLog(faulty(at.disk(), fault), OPTIONS)
+      const fault: Parameters<typeof withFault>[1] = { now: 'none' }
+      const log = await openLog(withFault(at.disk(), fault), OPTIONS)
       await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
       fault.now = now === 'open' ? 'before' : now
       const failed = put(log, entries(4, 9, 2), { term: 2, vote: 1, commit: 4 })
@@ -342,10 +342,10 @@ const failureCases = (withLocation: Cases, put: Put): void => {
       )
       await assert.rejects(put(log, entries(10, 10, 2)), LogWriteFailed)
       fault.now = now
-      await assert.rejects(log.heal(), LogWriteFailed)
+      await assert.rejects(log.recover(), LogWriteFailed)
       assert.ok(log.failed)
       fault.now = 'none'
-      await log.heal()
+      await log.recover()
       assert.equal(log.failed, null)
       await put(log, entries(10, 11, 2))
       const before = describeLog(log)
@@ -358,8 +358,8 @@ const failureCases = (withLocation: Cases, put: Put): void => {
     })
 
   withLocation('closing the log during a pending write keeps all acknowledged entries', async (at) => {
-    const fault: Parameters<typeof faulty>[1] = { now: 'none' }
-    const log = await openLog(faulty(at.disk(), fault), OPTIONS)
+    const fault: Parameters<typeof withFault>[1] = { now: 'none' }
+    const log = await openLog(withFault(at.disk(), fault), OPTIONS)
     await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
     const before = describeLog(log)
     fault.now = 'before'
@@ -388,20 +388,20 @@ const failureCases = (withLocation: Cases, put: Put): void => {
 
   withLocation('the incarnations of other members and the batch counter survive a reopen', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    assert.deepEqual([log.began, log.lives], [0, null])
+    assert.deepEqual([log.batchAtOpen, log.incarnations], [0, null])
     await put(log, entries(1, 3, 1))
-    const { synced } = log
-    await log.setLives(Uint8Array.of(1, 2), true)
-    assert.ok(log.synced > synced)
-    await log.setLives(Uint8Array.of(3), false)
-    assert.equal(log.synced, synced + 1)
+    const { syncedBatch } = log
+    await log.setIncarnations(Uint8Array.of(1, 2), true)
+    assert.ok(log.syncedBatch > syncedBatch)
+    await log.setIncarnations(Uint8Array.of(3), false)
+    assert.equal(log.syncedBatch, syncedBatch + 1)
     await put(log, entries(4, 4, 1))
-    assert.equal(log.synced, synced + 3)
-    const before = log.synced
+    assert.equal(log.syncedBatch, syncedBatch + 3)
+    const before = log.syncedBatch
     await log.close()
     const again = await openLog(at.disk(), OPTIONS)
-    assert.deepEqual([...again.lives!], [3])
-    assert.ok(again.began >= before)
+    assert.deepEqual([...again.incarnations!], [3])
+    assert.ok(again.batchAtOpen >= before)
     assert.equal(again.lastIndex, 4)
     await again.close()
   })

@@ -58,15 +58,15 @@ export interface LogStore {
    */
   readonly identity: Uint8Array | null
   /** The other members' incarnations, as stored with `setLives`, or null if none were stored. */
-  readonly lives: Uint8Array | null
+  readonly incarnations: Uint8Array | null
   /** The batch counter when the log was opened. It is never reset during the data directory's lifetime. */
-  readonly began: number
+  readonly batchAtOpen: number
   /** Number of the last batch that is known to be durable. */
-  readonly synced: number
+  readonly syncedBatch: number
   /**
    * True if the machine crashed while running with `--fsync interval`. Acknowledged changes may be missing.
    */
-  readonly unclean: boolean
+  readonly uncleanShutdown: boolean
   /** The error of a failed write until `heal` succeeds, otherwise null. */
   readonly failed: LogWriteFailed | null
 
@@ -79,7 +79,7 @@ export interface LogStore {
    * Recovers from a failed write: reopens and verifies the store, then retries the pending write. Rejects if
    * that fails.
    */
-  heal(): Promise<void>
+  recover(): Promise<void>
   /**
    * Synchronously reads entries in [from, to): at least one, and further ones up to `maxBytes`. Returns null
    * if `from` is not in the log.
@@ -99,7 +99,7 @@ export interface LogStore {
    * Stores the other members' incarnations (see membership/lives.ts). Without `sync`, they become durable
    * with the next synced batch.
    */
-  setLives(lives: Uint8Array, sync: boolean): Promise<void>
+  setIncarnations(incarnations: Uint8Array, sync: boolean): Promise<void>
   /**
    * Starts writing a snapshot. With `adopt`, used for local snapshots, it becomes the log's snapshot on
    * commit. A snapshot from the leader is adopted through `LogBatch` instead.
@@ -120,7 +120,7 @@ export interface LogStore {
 /** The log is corrupt and its data must be considered lost. `place` is where the corruption was found. */
 export class LogDamaged extends Error {
   override readonly name = 'LogDamaged'
-  readonly place: string
+  readonly location: string
   constructor(place: string, what: string, options?: ErrorOptions) {
     super(
       `the Raft log is damaged: ${what} (${place}). This replica will not start, because it may have lost ` +
@@ -129,7 +129,7 @@ export class LogDamaged extends Error {
         'directory to start with an empty tracker (clients announce again within one interval).',
       options,
     )
-    this.place = place
+    this.location = place
   }
 }
 
@@ -146,7 +146,7 @@ export class LogLocked extends Error {
 }
 
 /** The directory was written by another version or for another store. */
-export class LogFormat extends Error {
+export class LogFormatUnsupported extends Error {
   override readonly name = 'LogFormat'
 }
 

@@ -21,7 +21,7 @@ test('a crash during a sync keeps either all of the batch or none of it', async 
     await log.append({ hardState: state, entries: entries(1, 5, 1), sync: true })
     disk.delay = () => new Promise(() => {})
     void log.append({ hardState: null, entries: entries(6, 9, 1), sync: true })
-    const again = await openLog(disk.crash({ kept: () => kept }), OPTIONS)
+    const again = await openLog(disk.crash({ survives: () => kept }), OPTIONS)
     assert.equal(again.lastIndex, kept ? 9 : 5)
   }
 })
@@ -62,7 +62,7 @@ test('an outdated mark is not corruption', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   await log.append({ hardState: state, entries: entries(1, 5, 1), sync: true })
-  const again = await openLog(disk.crash({ newestMark: false }), OPTIONS)
+  const again = await openLog(disk.crash({ keepsUnsyncedMark: false }), OPTIONS)
   assert.equal(again.lastIndex, 5)
 })
 
@@ -134,7 +134,7 @@ test('after a crash at any point of a snapshot, the log opens with the old or th
     await steps()
     await new Promise((resolve) => setImmediate(resolve))
     for (const kept of [false, true]) {
-      const again = await openLog(disk.crash({ kept: () => kept }), OPTIONS)
+      const again = await openLog(disk.crash({ survives: () => kept }), OPTIONS)
       points.push(`${stop}: snapshot ${again.snapshot?.index ?? 0}, first ${again.firstIndex}`)
       assert.equal(again.lastIndex, 9)
       if (again.firstIndex === 1) assert.deepEqual(describeLog(again), before)
@@ -147,23 +147,23 @@ test('after a crash at any point of a snapshot, the log opens with the old or th
 
 test('unsynced batches that reached the disk out of order are detected', async () => {
   const disk = memoryDisk()
-  const log = await openLog(disk, { group: 0, loose: true })
+  const log = await openLog(disk, { group: 0, allowUnsyncedWrites: true })
   for (let i = 1; i < 5; i++) await log.append({ hardState: state, entries: entries(i, i, 1), sync: false })
-  await assert.rejects(openLog(disk.crash({ kept: (i) => i !== 1 }), { group: 0, loose: true }), LogDamaged)
+  await assert.rejects(openLog(disk.crash({ survives: (i) => i !== 1 }), { group: 0, allowUnsyncedWrites: true }), LogDamaged)
 })
 
 test('a log without per-batch fsync detects a machine crash', async () => {
-  const loose = { group: 0, loose: true }
+  const loose = { group: 0, allowUnsyncedWrites: true }
   let disk = memoryDisk()
   let log = await openLog(disk, loose)
   await log.append({ hardState: state, entries: entries(1, 3, 1), sync: false })
   await log.close()
   log = await openLog(disk, loose)
-  assert.equal(log.unclean, false)
+  assert.equal(log.uncleanShutdown, false)
   await log.append({ hardState: null, entries: entries(4, 5, 1), sync: false })
   disk = disk.crash()
   log = await openLog(disk, loose)
-  assert.equal(log.unclean, true)
+  assert.equal(log.uncleanShutdown, true)
 })
 
 test('the log still opens after repeated crashes before the first mark is synced', async () => {
@@ -172,7 +172,7 @@ test('the log still opens after repeated crashes before the first mark is synced
     const syncing = Promise.withResolvers<void>()
     disk.syncMark = () => new Promise(() => syncing.resolve())
     await Promise.race([openLog(disk, OPTIONS), syncing.promise])
-    disk = disk.crash({ newestMark: false })
+    disk = disk.crash({ keepsUnsyncedMark: false })
   }
   await (await openLog(disk, OPTIONS)).append({ hardState: state, entries: [], sync: true })
   disk = disk.crash()

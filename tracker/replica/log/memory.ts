@@ -10,9 +10,9 @@ type Write = { readonly puts: readonly [string, Uint8Array][]; readonly deletes:
 /** Specifies which unsynced data survives a crash. */
 export type Crash = {
   /** Returns true if an unsynced write, indexed from the oldest, survives. By default none does. */
-  readonly kept?: (index: number, count: number) => boolean
+  readonly survives?: (index: number, count: number) => boolean
   /** True if the mark's unsynced contents survive. Defaults to true, as when only the process is killed. */
-  readonly newestMark?: boolean
+  readonly keepsUnsyncedMark?: boolean
 }
 
 export type MemoryDisk = LogDisk & {
@@ -33,7 +33,7 @@ export type MemoryDisk = LogDisk & {
 export const memoryDisk = (name = 'memory'): MemoryDisk => new Memory(name)
 
 class Memory implements MemoryDisk {
-  readonly place: string
+  readonly location: string
   fault: MemoryDisk['fault'] = 'none'
   delay: MemoryDisk['delay'] = null
   writes = 0
@@ -46,21 +46,21 @@ class Memory implements MemoryDisk {
   private durableMark: Uint8Array | null = null
   private claimed = false
   private open = false
-  private dead = false
+  private crashed = false
   private boot = 1
 
   constructor(place: string) {
-    this.place = place
+    this.location = place
   }
 
-  async claim(): Promise<boolean> {
-    const fresh = !this.claimed
+  async prepareDirectory(): Promise<boolean> {
+    const isNew = !this.claimed
     this.claimed = true
-    return fresh
+    return isNew
   }
 
   async openStore(): Promise<KeyValue> {
-    if (this.open) throw new LogLocked(this.place, 'this process')
+    if (this.open) throw new LogLocked(this.location, 'this process')
     if (this.fault === 'full') throw new Error('ENOSPC: no space left')
     this.open = true
     return {
@@ -76,7 +76,7 @@ class Memory implements MemoryDisk {
 
   private async write(puts: readonly Pair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void> {
     this.writes++
-    if (this.dead) return new Promise(() => {})
+    if (this.crashed) return new Promise(() => {})
     if (this.fault === 'full') throw new Error('ENOSPC: no space left on device')
     if (this.fault === 'fails') throw new Error('EIO: i/o error')
     const write: Write = {
@@ -86,7 +86,7 @@ class Memory implements MemoryDisk {
     applyWrite(this.values, write)
     this.unsynced.push(write)
     if (this.delay !== null) await this.delay()
-    if (this.dead) return new Promise(() => {})
+    if (this.crashed) return new Promise(() => {})
     if (this.fault === 'fails-but-lands') throw new Error('EIO: i/o error')
     if (!sync) return
     this.syncs++
@@ -100,16 +100,16 @@ class Memory implements MemoryDisk {
   }
 
   crash(what: Crash = {}): MemoryDisk {
-    this.dead = true
-    const next = new Memory(this.place)
+    this.crashed = true
+    const next = new Memory(this.location)
     next.claimed = this.claimed
     next.boot = this.boot + 1
     next.durable = new Map(this.durable)
     this.unsynced.forEach((w, i) => {
-      if (what.kept?.(i, this.unsynced.length) ?? false) applyWrite(next.durable, w)
+      if (what.survives?.(i, this.unsynced.length) ?? false) applyWrite(next.durable, w)
     })
     next.values = new Map(next.durable)
-    next.mark = what.newestMark === false ? this.durableMark : this.mark
+    next.mark = what.keepsUnsyncedMark === false ? this.durableMark : this.mark
     next.durableMark = next.mark
     next.blobs = new Map(this.blobs)
     return next
@@ -119,7 +119,7 @@ class Memory implements MemoryDisk {
     return this.mark === null ? null : Uint8Array.from(this.mark)
   }
   writeMark(slot: number, bytes: Uint8Array): void {
-    if (this.dead) return
+    if (this.crashed) return
     this.mark = this.mark === null ? new Uint8Array(2 * MARK_SLOT_BYTES) : Uint8Array.from(this.mark)
     this.mark.set(bytes, slot * MARK_SLOT_BYTES)
   }
@@ -136,11 +136,11 @@ class Memory implements MemoryDisk {
       write: async (more) => {
         failing()
         for (const p of more) parts.push(Uint8Array.from(p))
-        if (!this.dead) this.blobs.set(`${name}.part`, Buffer.concat(parts))
+        if (!this.crashed) this.blobs.set(`${name}.part`, Buffer.concat(parts))
       },
       finish: async () => {
         failing()
-        if (this.dead) return new Promise(() => {})
+        if (this.crashed) return new Promise(() => {})
         this.blobs.delete(`${name}.part`)
         this.blobs.set(name, Buffer.concat(parts))
       },
@@ -160,7 +160,7 @@ class Memory implements MemoryDisk {
     return [...this.blobs.keys()]
   }
   async removeBlob(name: string): Promise<void> {
-    if (!this.dead) this.blobs.delete(name)
+    if (!this.crashed) this.blobs.delete(name)
   }
 
   bootNumber(): number {

@@ -33,7 +33,7 @@ export const metaKey = (group: number): Uint8Array => recordKey(1, group)
 export const snapshotKey = (group: number): Uint8Array => recordKey(3, group)
 export const identityKey = (group: number): Uint8Array => recordKey(4, group)
 /** Key of the other members' incarnations. Version 0.1.0 ignores it. */
-export const livesKey = (group: number): Uint8Array => recordKey(5, group)
+export const incarnationsKey = (group: number): Uint8Array => recordKey(5, group)
 /** Returns the key range that contains all entries of a group. */
 export const entryRange = (group: number): [Uint8Array, Uint8Array] => [
   entryKey(group, 0),
@@ -88,18 +88,18 @@ export type Meta = {
   /** Number of batches written, including this one. */
   readonly batch: number
   /** The last batch known to be durable when this one started. */
-  readonly synced: number
+  readonly syncedBatch: number
   readonly hardState: HardState
   /** The entry before the first stored one, where the CRC chain and Raft's term checks start. */
-  readonly before: Point
-  readonly last: Point
+  readonly before: LogPosition
+  readonly last: LogPosition
   readonly incarnation: number
   /** Index of the current snapshot, or 0 if there is none. */
   readonly snapshotIndex: number
   /** CRC of the identity record, or 0 if there is none. */
   readonly identityCrc: number
 }
-export type Point = { readonly index: number; readonly term: number; readonly crc: number }
+export type LogPosition = { readonly index: number; readonly term: number; readonly crc: number }
 
 const META_BYTES = 112
 const META_MAGIC = 0x314d4b53 // "SKM1"
@@ -107,7 +107,7 @@ const META_MAGIC = 0x314d4b53 // "SKM1"
 export const encodeMeta = (m: Meta): Uint8Array => {
   const b = Buffer.alloc(META_BYTES)
   b.writeUInt32LE(META_MAGIC, 0)
-  const words = [m.batch, m.synced, m.hardState.term, m.hardState.vote, m.hardState.commit]
+  const words = [m.batch, m.syncedBatch, m.hardState.term, m.hardState.vote, m.hardState.commit]
   words.push(m.before.index, m.before.term, m.last.index, m.last.term, m.incarnation, m.snapshotIndex)
   words.forEach((w, i) => {
     put64(b, 4 + i * 8, w)
@@ -127,7 +127,7 @@ export const decodeMeta = (bytes: Uint8Array): Meta | null => {
   const word = (i: number): number => get64(b, 4 + i * 8)
   return {
     batch: word(0),
-    synced: word(1),
+    syncedBatch: word(1),
     hardState: { term: word(2), vote: word(3), commit: word(4) },
     before: { index: word(5), term: word(6), crc: b.readUInt32LE(92) },
     last: { index: word(7), term: word(8), crc: b.readUInt32LE(96) },
@@ -151,11 +151,11 @@ export type Mark = {
   readonly vote: number
   readonly commit: number
   /** True if batches may be unsynced (`--fsync interval`). */
-  readonly loose: boolean
+  readonly allowUnsyncedWrites: boolean
   /** True after a clean shutdown. */
-  readonly clean: boolean
+  readonly cleanShutdown: boolean
   /** Identifies the boot of the machine during which this was written. */
-  readonly boot: number
+  readonly bootNumber: number
 }
 
 const MARK_MAGIC = 0x4b4d // "MK"
@@ -164,8 +164,8 @@ const MARK_BYTES = 64
 export const encodeMark = (m: Mark): Uint8Array => {
   const b = Buffer.alloc(MARK_BYTES)
   b.writeUInt16LE(MARK_MAGIC, 0)
-  b.writeUInt16LE((m.loose ? 1 : 0) | (m.clean ? 2 : 0), 2)
-  b.writeUInt32LE(m.boot, 4)
+  b.writeUInt16LE((m.allowUnsyncedWrites ? 1 : 0) | (m.cleanShutdown ? 2 : 0), 2)
+  b.writeUInt32LE(m.bootNumber, 4)
   put64(b, 8, m.batch)
   put64(b, 16, m.lastIndex)
   put64(b, 24, m.term)
@@ -192,9 +192,9 @@ export const decodeMark = (bytes: Uint8Array): Mark | null => {
       vote: get64(b, 32),
       commit: get64(b, 40),
       lastCrc: b.readUInt32LE(48),
-      loose: (b.readUInt16LE(2) & 1) !== 0,
-      clean: (b.readUInt16LE(2) & 2) !== 0,
-      boot: b.readUInt32LE(4),
+      allowUnsyncedWrites: (b.readUInt16LE(2) & 1) !== 0,
+      cleanShutdown: (b.readUInt16LE(2) & 2) !== 0,
+      bootNumber: b.readUInt32LE(4),
     }
     if (best === null || mark.sequence > best.sequence) best = mark
   }

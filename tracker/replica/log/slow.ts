@@ -13,20 +13,20 @@ export class DiskDelay {
     this.untilMs = performance.now() + forMs
   }
 
-  async pass(): Promise<void> {
+  async wait(): Promise<void> {
     const leftMs = this.untilMs - performance.now()
     if (leftMs > 0) await wait(Math.min(this.delayMs, leftMs))
   }
 }
 
 /** Patches `disk` so that its store waits for the injected delay before each write. */
-export function withDiskDelay(disk: LogDisk, slowness: DiskDelay): LogDisk {
+export function withDiskDelay(disk: LogDisk, diskDelay: DiskDelay): LogDisk {
   const open = disk.openStore.bind(disk)
   disk.openStore = async () => {
     const store = await open()
     const write = store.write.bind(store)
     store.write = async (...args) => {
-      await slowness.pass()
+      await diskDelay.wait()
       await write(...args)
     }
     return store

@@ -65,7 +65,7 @@ export const writeSnapshotBlob = async (
  */
 export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): AsyncGenerator<Uint8Array> {
   const name = snapshotBlobName(record)
-  const damaged = (what: string): LogDamaged => new LogDamaged(`${disk.place}, file ${name}`, what)
+  const damaged = (what: string): LogDamaged => new LogDamaged(`${disk.location}, file ${name}`, what)
   const pieces = await disk.readBlob(name)
   if (pieces === null) throw damaged('the snapshot file is missing')
   const assembler = new FrameAssembler()
@@ -79,7 +79,7 @@ export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): 
       const frame = assembler.held > 0 ? null : completeFrameAt(bytes, at)
       if (frame === null) at += assembler.add(bytes, at)
       else at += frame.length
-      const whole = frame ?? assembler.whole()
+      const whole = frame ?? assembler.completeFrame()
       if (assembler.length > CHUNK_LIMIT_BYTES + HEADER_BYTES)
         throw damaged(`snapshot chunk ${chunks} has an invalid length of ${assembler.length - HEADER_BYTES} bytes`)
       if (whole === null) continue
@@ -128,7 +128,7 @@ class FrameAssembler {
   }
 
   /** Returns the complete frame, valid until the next `add`, or null if it is incomplete. */
-  whole(): Buffer | null {
+  completeFrame(): Buffer | null {
     const { length } = this
     if (this.held < HEADER_BYTES || this.held < length) return null
     this.held = 0

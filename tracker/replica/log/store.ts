@@ -19,7 +19,7 @@ import { checkLog, sealSnapshot } from './check.ts'
 import type { KeyValue, LogDisk, Pair } from './disk.ts'
 import type { LogBatch, LogStore, SnapshotRecord } from './log.ts'
 import { isDiskFullError, LogDamaged, LogWriteFailed } from './log.ts'
-import type { Meta, Point } from './record.ts'
+import type { Meta, LogPosition } from './record.ts'
 import {
   ENTRY_HEADER_BYTES,
   encodeMark,
@@ -27,7 +27,7 @@ import {
   entryKey,
   getEntry,
   identityKey,
-  livesKey,
+  incarnationsKey,
   metaKey,
   putEntry,
   snapshotKey,
@@ -38,7 +38,7 @@ export type LogOptions = {
   /** ID of the Raft group, which is part of every key. */
   readonly group: number
   /** True for `--fsync interval`, which allows batches without `sync`. */
-  readonly loose: boolean
+  readonly allowUnsyncedWrites: boolean
 }
 
 /** Maximum number of keys deleted per batch during compaction. */
@@ -50,18 +50,18 @@ type Job = {
   readonly sync: boolean
   /** Derives the meta record after this job from the previous one. */
   readonly change: (meta: Meta) => Meta
-  readonly landed: () => void
+  readonly onWritten: () => void
   readonly resolve: () => void
   readonly reject: (error: Error) => void
 }
 
 /** Opens and verifies the log. Rejects with LogLocked, LogFormat, LogDamaged or LogWriteFailed. */
 export const openLog = async (disk: LogDisk, options: LogOptions): Promise<LogStore> => {
-  const fresh = await disk.claim()
+  const isNew = await disk.prepareDirectory()
   let store: KeyValue | undefined
   try {
     store = await disk.openStore()
-    const found = await checkLog(disk, store, options.group, fresh)
+    const found = await checkLog(disk, store, options.group, isNew)
     return await new Log(disk, store, options, found).start(found.mark?.sequence ?? 0)
   } catch (error) {
     await store?.close().catch(() => {})
@@ -73,12 +73,12 @@ export const openLog = async (disk: LogDisk, options: LogOptions): Promise<LogSt
 class Log implements LogStore {
   private readonly disk: LogDisk
   private readonly options: LogOptions
-  private readonly keys: Record<'meta' | 'snapshot' | 'identity' | 'lives', Uint8Array>
-  private readonly boot: number
+  private readonly keys: Record<'meta' | 'snapshot' | 'identity' | 'incarnations', Uint8Array>
+  private readonly bootNumber: number
   private store: KeyValue
   private meta: Meta
   /** The last entry once all queued jobs are written. */
-  private tail: Point
+  private tail: LogPosition
   private markSequence = 0
   private jobs: Job[] = []
   private running = false
@@ -93,11 +93,11 @@ class Log implements LogStore {
   private newestSnapshotIndex: number
   snapshot: SnapshotRecord | null
   identity: Uint8Array | null
-  lives: Uint8Array | null
-  readonly began: number
-  synced: number
+  incarnations: Uint8Array | null
+  readonly batchAtOpen: number
+  syncedBatch: number
   failed: LogWriteFailed | null = null
-  readonly unclean: boolean
+  readonly uncleanShutdown: boolean
 
   constructor(
     disk: LogDisk,
@@ -109,8 +109,8 @@ class Log implements LogStore {
     this.store = store
     this.options = options
     const g = options.group
-    this.keys = { meta: metaKey(g), snapshot: snapshotKey(g), identity: identityKey(g), lives: livesKey(g) }
-    this.boot = disk.bootNumber()
+    this.keys = { meta: metaKey(g), snapshot: snapshotKey(g), identity: identityKey(g), incarnations: incarnationsKey(g) }
+    this.bootNumber = disk.bootNumber()
     this.meta = found.meta
     this.tail = found.meta.last
     this.sizes = found.sizes
@@ -118,11 +118,11 @@ class Log implements LogStore {
     this.snapshot = found.snapshot
     this.newestSnapshotIndex = found.snapshot?.index ?? 0
     this.identity = found.identity
-    this.lives = found.lives
-    this.began = found.meta.batch
-    this.synced = found.mark?.batch ?? 0
+    this.incarnations = found.incarnations
+    this.batchAtOpen = found.meta.batch
+    this.syncedBatch = found.mark?.batch ?? 0
     const mark = found.mark
-    this.unclean = mark?.loose === true && !mark.clean && (mark.boot !== this.boot || this.boot === 0)
+    this.uncleanShutdown = mark?.allowUnsyncedWrites === true && !mark.cleanShutdown && (mark.bootNumber !== this.bootNumber || this.bootNumber === 0)
   }
 
   /**
@@ -168,13 +168,13 @@ class Log implements LogStore {
       if (from <= before.index)
         throw new RangeError(`cannot write entry ${from}: the log is compacted up to entry ${before.index}`)
       deletes = deletes.concat(this.keysBetween(from + entries.length, tail.index))
-      tail = this.point(from - 1)
+      tail = this.positionAt(from - 1)
     }
     const written = this.encode(entries, tail)
     const puts = written.puts
     if (snapshot) puts.push({ key: this.keys.snapshot, value: sealSnapshot(snapshot) })
     this.tail = written.last
-    const landed = (): void => {
+    const onWritten = (): void => {
       this.totalBytes -= sum(this.sizes.splice(snapshot ? 0 : tail.index - this.meta.before.index))
       for (const size of written.sizes) this.sizes.push(size)
       this.totalBytes += sum(written.sizes)
@@ -191,7 +191,7 @@ class Log implements LogStore {
         last: written.last,
         snapshotIndex: snapshot ? snapshot.index : m.snapshotIndex,
       }),
-      landed,
+      onWritten,
     )
   }
 
@@ -202,7 +202,7 @@ class Log implements LogStore {
     let bytes = 0
     for (let index = from; index < to && index <= this.tail.index; index++) {
       const read = getEntry(this.record(index), index)
-      if (typeof read === 'string') throw new LogDamaged(this.disk.place, read)
+      if (typeof read === 'string') throw new LogDamaged(this.disk.location, read)
       bytes += read.entry.data.byteLength
       if (out.length > 0 && bytes > maxBytes) break
       out.push(read.entry)
@@ -222,7 +222,7 @@ class Log implements LogStore {
     while (this.meta.before.index < end) {
       const from = this.meta.before.index + 1
       const to = Math.min(end, from + COMPACT_KEYS - 1)
-      const before = this.point(to)
+      const before = this.positionAt(to)
       // No sync is needed: entries that reappear after a crash are covered by the snapshot and compacted
       // again.
       await this.run(
@@ -259,12 +259,12 @@ class Log implements LogStore {
     )
   }
 
-  setLives(lives: Uint8Array, sync: boolean): Promise<void> {
-    const value = Uint8Array.from(lives)
-    const landed = (): void => {
-      this.lives = value
+  setIncarnations(incarnations: Uint8Array, sync: boolean): Promise<void> {
+    const value = Uint8Array.from(incarnations)
+    const onWritten = (): void => {
+      this.incarnations = value
     }
-    return this.run([{ key: this.keys.lives, value }], [], sync, (m) => m, landed)
+    return this.run([{ key: this.keys.lives, value }], [], sync, (m) => m, onWritten)
   }
 
   createSnapshot: LogStore['createSnapshot'] = (at, adopt) =>
@@ -291,7 +291,7 @@ class Log implements LogStore {
     return readSnapshotBlob(this.disk, record)
   }
 
-  async heal(): Promise<void> {
+  async recover(): Promise<void> {
     if (this.failed === null) return
     await this.reclaiming
     await this.store.close().catch(() => {})
@@ -301,7 +301,7 @@ class Log implements LogStore {
       // The failed batch may or may not have been written. Any other batch number is corruption.
       if (found.meta.batch < this.meta.batch || found.meta.batch > this.meta.batch + 1)
         throw new LogDamaged(
-          this.disk.place,
+          this.disk.location,
           `found write batch ${found.meta.batch} after reopening the store, expected ${this.meta.batch}`,
         )
       for (let job = this.jobs[0]; job !== undefined; job = this.jobs[0]) {
@@ -316,7 +316,7 @@ class Log implements LogStore {
   }
 
   async flush(): Promise<void> {
-    if (this.options.loose) await this.run([], [], true, (m) => m)
+    if (this.options.allowUnsyncedWrites) await this.run([], [], true, (m) => m)
     await this.disk.syncMark()
   }
 
@@ -344,15 +344,15 @@ class Log implements LogStore {
 
   private record(index: number): Uint8Array {
     const bytes = this.store.get(entryKey(this.options.group, index))
-    if (bytes === undefined) throw new LogDamaged(this.disk.place, `entry ${index} is missing`)
+    if (bytes === undefined) throw new LogDamaged(this.disk.location, `entry ${index} is missing`)
     return bytes
   }
 
-  private point(index: number): Point {
+  private positionAt(index: number): LogPosition {
     if (index === this.meta.before.index) return this.meta.before
     if (index === this.tail.index) return this.tail
     const read = getEntry(this.record(index), index)
-    if (typeof read === 'string') throw new LogDamaged(this.disk.place, read)
+    if (typeof read === 'string') throw new LogDamaged(this.disk.location, read)
     return { index, term: read.entry.term, crc: read.crc }
   }
 
@@ -362,7 +362,7 @@ class Log implements LogStore {
     return keys
   }
 
-  private encode(entries: readonly Entry[], after: Point): { puts: Pair[]; sizes: number[]; last: Point } {
+  private encode(entries: readonly Entry[], after: LogPosition): { puts: Pair[]; sizes: number[]; last: LogPosition } {
     let bytes = 0
     for (const e of entries) bytes += ENTRY_HEADER_BYTES + e.data.byteLength
     if (this.running || this.jobs.length > 0) this.buffer = Buffer.allocUnsafe(bytes)
@@ -388,14 +388,14 @@ class Log implements LogStore {
     deletes: readonly Uint8Array[],
     sync: boolean,
     change: (meta: Meta) => Meta,
-    landed: () => void = () => {},
+    onWritten: () => void = () => {},
   ): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.failed !== null) {
         reject(this.failed)
         return
       }
-      this.jobs.push({ puts, deletes, sync, change, landed, resolve, reject })
+      this.jobs.push({ puts, deletes, sync, change, onWritten, resolve, reject })
       if (!this.running) void this.drainJobs()
     })
   }
@@ -420,15 +420,15 @@ class Log implements LogStore {
 
   private async write(job: Job): Promise<void> {
     const m = this.meta
-    const next = { ...job.change(m), batch: m.batch + 1, synced: job.sync ? m.batch : m.synced }
+    const next = { ...job.change(m), batch: m.batch + 1, syncedBatch: job.sync ? m.batch : m.syncedBatch }
     const puts = [...job.puts, { key: this.keys.meta, value: encodeMeta(next) }]
     await this.store.write(puts, job.deletes, job.sync)
     this.meta = next
-    job.landed()
+    job.onWritten()
     if (job.sync) this.writeMark(false)
   }
 
-  private writeMark(clean: boolean): void {
+  private writeMark(cleanShutdown: boolean): void {
     const m = this.meta
     this.markSequence++
     const mark = encodeMark({
@@ -439,12 +439,12 @@ class Log implements LogStore {
       term: m.hardState.term,
       vote: m.hardState.vote,
       commit: m.hardState.commit,
-      loose: this.options.loose,
-      clean,
-      boot: this.boot,
+      allowUnsyncedWrites: this.options.allowUnsyncedWrites,
+      cleanShutdown,
+      bootNumber: this.bootNumber,
     })
     this.disk.writeMark(this.markSequence & 1, mark)
-    this.synced = m.batch
+    this.syncedBatch = m.batch
   }
 }
 

@@ -6,52 +6,52 @@ import type { Directory } from '../directory/directory.ts'
 import { nameOf } from '../directory/directory.ts'
 
 /** What the leader knows about another member's readiness for an upgrade. */
-export type Readiness = {
+export type UpgradeReadiness = {
   readonly id: number
   /** The highest version that the member supports, or 0 if it has not been heard from. */
-  readonly supports: number
+  readonly supportedVersion: number
   /** The version that the member currently agrees to upgrade to. Never above `supports`. */
-  readonly agrees: number
+  readonly agreedVersion: number
   /** Time since its last frame, or null if there was none. */
-  readonly heardMsAgo: number | null
+  readonly msSinceContact: number | null
 }
 
 /**
  * `to` is the version to upgrade to now, or 0 for none. `waits` then gives the reason, or is '' if there is
  * no higher version.
  */
-export type VersionUpgrade = { readonly to: number; readonly waits: string }
+export type VersionUpgrade = { readonly to: number; readonly pendingReason: string }
 
 /**
  * Decides whether to raise the cluster version. `own` describes the leader. Versions may be skipped, because
  * each only adds features.
  */
 export const nextVersionUpgrade = (
-  level: number,
-  own: Pick<Readiness, 'supports' | 'agrees'>,
-  others: readonly Readiness[],
+  clusterVersion: number,
+  own: Pick<UpgradeReadiness, 'supportedVersion' | 'agreedVersion'>,
+  others: readonly UpgradeReadiness[],
   directory: Directory,
   deadAfterMs: number,
 ): VersionUpgrade => {
-  if (level === 0 || own.supports <= level) return { to: 0, waits: '' }
-  const names = (ids: readonly Readiness[]): string =>
+  if (clusterVersion === 0 || own.supportedVersion <= clusterVersion) return { to: 0, pendingReason: '' }
+  const names = (ids: readonly UpgradeReadiness[]): string =>
     ids
       .map(({ id }) => nameOf(directory, id))
       .sort()
       .join(', ')
-  const silent = others.filter((m) => m.heardMsAgo === null || m.heardMsAgo > deadAfterMs)
-  if (silent.length > 0) return { to: 0, waits: `no contact with ${names(silent)}` }
-  const old = others.filter((m) => m.supports <= level)
+  const silent = others.filter((m) => m.msSinceContact === null || m.msSinceContact > deadAfterMs)
+  if (silent.length > 0) return { to: 0, pendingReason: `no contact with ${names(silent)}` }
+  const old = others.filter((m) => m.supportedVersion <= clusterVersion)
   if (old.length > 0)
-    return { to: 0, waits: `${names(old)} ${old.length === 1 ? 'runs' : 'run'} an older version` }
-  const to = Math.min(own.supports, ...others.map((m) => m.supports))
-  const notAgreed = others.filter((m) => m.agrees < to)
-  if (own.agrees < to || notAgreed.length > 0)
+    return { to: 0, pendingReason: `${names(old)} ${old.length === 1 ? 'runs' : 'run'} an older version` }
+  const to = Math.min(own.supportedVersion, ...others.map((m) => m.supportedVersion))
+  const notAgreed = others.filter((m) => m.agreedVersion < to)
+  if (own.agreedVersion < to || notAgreed.length > 0)
     return {
       to: 0,
-      waits: `every replica must first run for the duration of --raise-cluster-version-after${notAgreed.length > 0 ? `: ${names(notAgreed)}` : ''}`,
+      pendingReason: `every replica must first run for the duration of --raise-cluster-version-after${notAgreed.length > 0 ? `: ${names(notAgreed)}` : ''}`,
     }
-  return { to, waits: '' }
+  return { to, pendingReason: '' }
 }
 
 /**
@@ -60,17 +60,17 @@ export const nextVersionUpgrade = (
  * version.
  */
 export const admitClusterVersion = (
-  peers: { speaks(id: number, level: number): void },
-  level: number,
+  peers: { setMaxClusterVersion(id: number, clusterVersion: number): void },
+  clusterVersion: number,
   hello: Pick<Hello, 'from' | 'name' | 'level'>,
 ): Rejection | null => {
-  peers.speaks(hello.from, hello.level)
-  return versionRejection(level, hello)
+  peers.setMaxClusterVersion(hello.from, hello.level)
+  return versionRejection(clusterVersion, hello)
 }
 
-const versionRejection = (level: number, hello: Pick<Hello, 'from' | 'name' | 'level'>): Rejection | null =>
-  hello.level >= level ? null : { code: 'too old', sentence: tooOldMessage(level, hello.name, hello.level) }
+const versionRejection = (clusterVersion: number, hello: Pick<Hello, 'from' | 'name' | 'level'>): Rejection | null =>
+  hello.level >= clusterVersion ? null : { code: 'too old', message: tooOldMessage(clusterVersion, hello.name, hello.level) }
 
-export const tooOldMessage = (level: number, name: string, supported: number): string =>
-  `the cluster version is ${level}, but "${name}" supports cluster versions up to ${supported}: ` +
+export const tooOldMessage = (clusterVersion: number, name: string, supported: number): string =>
+  `the cluster version is ${clusterVersion}, but "${name}" supports cluster versions up to ${supported}: ` +
   'install a release at least as new as that of the other replicas'

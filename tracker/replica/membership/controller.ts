@@ -14,30 +14,30 @@ import {
 } from './bootstrap/messages.ts'
 import { tooOldMessage } from './cluster-version.ts'
 import { planMembershipChange } from './plan.ts'
-import { decide, type MembershipRequest, notLeading } from './requests.ts'
-import type { Step, View } from './view.ts'
+import { decideRequest, type MembershipRequest, notLeaderMessageOf } from './requests.ts'
+import type { MembershipStep, ClusterView } from './view.ts'
 
 /** Interval between checks for automatic changes. */
 const RECONCILE_INTERVAL_MS = 1000
 
 export type MembershipControllerOptions = {
   readonly identity: Identity
-  readonly view: () => View
+  readonly view: () => ClusterView
   /** Returns the cluster version as applied on this member. */
-  readonly level: () => number
+  readonly clusterVersion: () => number
   /** Proposes a configuration change (`Member.proposeConfChange`). */
   readonly propose: (change: ConfChange) => Promise<Outcome>
   /** Transfers leadership (`Member.transfer`). Resolves with '' on success, otherwise with the reason. */
   readonly transfer: (to: number) => Promise<string>
   /** Records a committed change in the event log. */
-  readonly changed: (sentence: string) => void
+  readonly onChanged: (message: string) => void
 }
 
 export type MembershipReply = {
   readonly ok: boolean
-  readonly sentence: string
+  readonly message: string
   /** True if a retry may succeed, possibly on another leader. */
-  readonly again: boolean
+  readonly retryable: boolean
   /** True if a retry can never succeed. */
   readonly final: boolean
 }
@@ -47,7 +47,7 @@ export class MembershipController {
   private busy = false
   private dueMs = Number.NEGATIVE_INFINITY
   /** What the next automatic change is waiting for, or '' if nothing. Shown in the status. */
-  waits = ''
+  pendingReason = ''
 
   constructor(options: MembershipControllerOptions) {
     this.o = options
@@ -56,34 +56,34 @@ export class MembershipController {
   /** Handles an administrator's request. Resolves with the outcome and a human-readable message. */
   async request(request: MembershipRequest): Promise<MembershipReply> {
     const view = this.o.view()
-    if (!view.leads) return reply(false, notLeading(view), true)
+    if (!view.isLeader) return reply(false, notLeaderMessageOf(view), true)
     if (this.busy) return reply(false, 'a membership change is already in progress: retry in a moment', true)
-    return await this.execute(decide(view, request), request.kind === 'transfer')
+    return await this.execute(decideRequest(view, request), request.kind === 'transfer')
   }
 
   /** True while a change is in progress. */
-  get changing(): boolean {
+  get isChanging(): boolean {
     return this.busy
   }
 
   /** Time at which `turn` next has work. */
-  get due(): number {
+  get nextDueMs(): number {
     return this.busy ? Number.POSITIVE_INFINITY : this.dueMs
   }
 
   /** Runs at most one automatic step, if one is due. Callers need not await it. */
-  async turn(nowMs: number): Promise<void> {
+  async runOnce(nowMs: number): Promise<void> {
     if (this.busy || nowMs < this.dueMs) return
     this.dueMs = nowMs + RECONCILE_INTERVAL_MS
     const step = planMembershipChange(this.o.view())
-    this.waits = step?.kind === 'wait' ? step.sentence : ''
+    this.pendingReason = step?.kind === 'wait' ? step.message : ''
     if (step?.kind === 'change' || step?.kind === 'transfer') await this.execute(step, false)
   }
 
-  private async execute(step: Step, transferRequested: boolean): Promise<MembershipReply> {
-    if (step.kind === 'done') return reply(true, step.sentence)
-    if (step.kind === 'wait') return reply(false, step.sentence, true)
-    if (step.kind === 'refused') return { ...reply(false, step.sentence), final: step.final === true }
+  private async execute(step: MembershipStep, transferRequested: boolean): Promise<MembershipReply> {
+    if (step.kind === 'done') return reply(true, step.message)
+    if (step.kind === 'wait') return reply(false, step.message, true)
+    if (step.kind === 'refused') return { ...reply(false, step.message), final: step.final === true }
     this.busy = true
     try {
       if (step.kind === 'transfer') return await this.transferLeadership(step, transferRequested)
@@ -96,16 +96,16 @@ export class MembershipController {
           'the membership change timed out and may still be committed: check `skep ctl members`',
           true,
         )
-      this.o.changed(step.sentence)
+      this.o.onChanged(step.message)
       if (step.change.transition === 'joint-explicit') this.dueMs = Number.NEGATIVE_INFINITY
-      return reply(true, step.sentence)
+      return reply(true, step.message)
     } finally {
       this.busy = false
     }
   }
 
   private async transferLeadership(
-    step: Extract<Step, { kind: 'transfer' }>,
+    step: Extract<MembershipStep, { kind: 'transfer' }>,
     requested: boolean,
   ): Promise<MembershipReply> {
     const error = await this.o.transfer(step.to)
@@ -113,11 +113,11 @@ export class MembershipController {
     const to = nameOf(this.o.view().directory, step.to)
     return requested
       ? reply(true, `${to} is now the leader`)
-      : reply(false, `${step.sentence}: done, so repeat the request on ${to}`, true)
+      : reply(false, `${step.message}: done, so repeat the request on ${to}`, true)
   }
 
   /** Handles a request from a joining or leaving replica, for `Receiver.question`. */
-  async answer(bytes: Uint8Array): Promise<Uint8Array> {
+  async handleQuery(bytes: Uint8Array): Promise<Uint8Array> {
     const query = decodeMembershipQuery(bytes)
     return encodeMembershipResponse(
       query === null
@@ -137,33 +137,33 @@ export class MembershipController {
       return { is: 'refused', sentence: `"${name}" belongs to cluster ${clusterId}`, final: true }
     const { members } = this.o.view().directory
     if (query.ask === 'record') return { is: 'record', clusterId, birth, members }
-    if (query.ask === 'join' && (query.level ?? 1) < this.o.level())
+    if (query.ask === 'join' && (query.level ?? 1) < this.o.clusterVersion())
       return {
         is: 'refused',
-        sentence: tooOldMessage(this.o.level(), query.name, query.level ?? 1),
+        sentence: tooOldMessage(this.o.clusterVersion(), query.name, query.level ?? 1),
         final: true,
       }
     const request: MembershipRequest =
-      query.ask === 'join' ? { kind: 'add', ...query } : { kind: 'remove', who: String(query.id) }
+      query.ask === 'join' ? { kind: 'add', ...query } : { kind: 'remove', target: String(query.id) }
     if (query.ask === 'leave' && !members.some((m) => m.id === query.id))
       return { is: 'done', sentence: 'no longer a member', members }
     const done = await this.request(request)
     const view = this.o.view()
     const stillMember = view.directory.members.some((m) => m.id === query.id)
     // A leaving member must stay until the joint configuration ends, because its vote may be needed.
-    if (done.ok && query.ask === 'leave' && stillMember) return { is: 'later', sentence: done.sentence }
-    if (done.ok) return { is: 'done', sentence: done.sentence, members: view.directory.members }
-    if (!done.again) return { is: 'refused', sentence: done.sentence, final: done.final }
+    if (done.ok && query.ask === 'leave' && stillMember) return { is: 'later', sentence: done.message }
+    if (done.ok) return { is: 'done', sentence: done.message, members: view.directory.members }
+    if (!done.retryable) return { is: 'refused', sentence: done.message, final: done.final }
     const leader = view.directory.members.find((m) => m.id === view.leader)
-    if (view.leads || leader === undefined || leader.address === '')
-      return { is: 'later', sentence: done.sentence }
-    return { is: 'elsewhere', name: leader.name, address: leader.address, sentence: done.sentence }
+    if (view.isLeader || leader === undefined || leader.address === '')
+      return { is: 'later', sentence: done.message }
+    return { is: 'elsewhere', name: leader.name, address: leader.address, sentence: done.message }
   }
 }
 
-const reply = (ok: boolean, sentence: string, again = false): MembershipReply => ({
+const reply = (ok: boolean, message: string, retryable = false): MembershipReply => ({
   ok,
-  sentence,
-  again,
+  message,
+  retryable,
   final: false,
 })

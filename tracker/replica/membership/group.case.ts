@@ -10,7 +10,7 @@ import { type MemoryDisk, memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
 import { IDLE, Replica, WRITING } from '../ready-loop/replica.ts'
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
-import { Transfers } from '../snapshot/streams.ts'
+import { SnapshotTransfers } from '../snapshot/streams.ts'
 import type { StreamOut } from '../transport/frames/types.ts'
 import { StreamFailed } from '../transport/frames/types.ts'
 import type { Identity } from './bootstrap/decide.ts'
@@ -18,7 +18,7 @@ import { firstDirectory, initLogForIdentity } from './bootstrap/flow.ts'
 import { MembershipController } from './controller.ts'
 import { idsOf } from '../directory/directory.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
-import type { View } from './view.ts'
+import type { ClusterView } from './view.ts'
 
 const TICK_MS = 100
 
@@ -31,7 +31,7 @@ export const identityOf = (id: number, name: string, members: Identity['initialM
   birth: {},
 })
 
-type Machines = { machine: MembersMachine; counter: Counter; forgotten: number[] }
+type Machines = { machine: MembersMachine; counter: Counter; removedIds: number[] }
 
 export class Node {
   readonly group: Group
@@ -42,11 +42,11 @@ export class Node {
   readonly numbers = new Numbers()
   readonly machine: MembersMachine
   readonly replica: Replica
-  readonly transfers: Transfers
-  readonly desk: MembershipController
+  readonly transfers: SnapshotTransfers
+  readonly controller: MembershipController
   readonly heard = new Map<number, number>()
   readonly told: string[] = []
-  readonly forgotten: number[]
+  readonly removedIds: number[]
   up = true
 
   private constructor(group: Group, identity: Identity, disk: MemoryDisk, log: LogStore, machine: Machines) {
@@ -56,19 +56,19 @@ export class Node {
     this.log = log
     this.machine = machine.machine
     this.counter = machine.counter
-    this.forgotten = machine.forgotten
+    this.removedIds = machine.removedIds
     const id = identity.memberId
     const now = (): number => group.nowMs
-    this.transfers = new Transfers({
+    this.transfers = new SnapshotTransfers({
       group: 0,
       log,
       now,
       transport: { openStream: (_g, to, head, totalBytes) => group.stream(id, to, head, totalBytes) },
-      breathe: () => Promise.resolve(),
+      yieldToEventLoop: () => Promise.resolve(),
       partBytes: 64,
       report: (to, ok) => this.replica.reportSnapshot(to, ok),
       pin: (index) => this.replica.snapshots.pin(index),
-      retake: () => {},
+      retakeSnapshot: () => {},
       term: () => this.replica.status.term,
       commit: () => this.replica.status.commit,
       install: (message, record) =>
@@ -78,19 +78,19 @@ export class Node {
     })
     const numbers = this.numbers
     const source = {
-      due: (ms: number) => numbers.due(ms),
+      nextDueMs: (ms: number) => numbers.nextDueMs(ms),
       next: () => numbers.next(),
       proposed: (ok: boolean) => numbers.proposed(ok),
       leading: () => {},
-      lost: () => this.transfers.only(null),
+      lost: () => this.transfers.retainOnly(null),
       configured: (...args: Parameters<MembersMachine['configured']>) => {
         this.machine.configured(...args)
-        this.transfers.only(new Set(idsOf(args[0])))
+        this.transfers.retainOnly(new Set(idsOf(args[0])))
       },
     }
     this.replica = new Replica(
       {
-        ...{ core: group.core, group: 0, id, log, machine: this.machine, source, loose: false },
+        ...{ core: group.core, group: 0, id, log, machine: this.machine, source, allowUnsyncedWrites: false },
         ...{
           tickMs: TICK_MS,
           electionTicks: 10,
@@ -101,13 +101,13 @@ export class Node {
       },
       group.nowMs,
     )
-    this.desk = new MembershipController({
+    this.controller = new MembershipController({
       identity,
       view: () => this.view(),
-      level: () => 1,
+      clusterVersion: () => 1,
       propose: (change) => this.replica.proposeConfChange(change),
       transfer: (to) => this.transfer(to),
-      changed: (sentence) => void this.told.push(sentence),
+      onChanged: (message) => void this.told.push(message),
     })
   }
 
@@ -115,36 +115,36 @@ export class Node {
     const log = await openLog(disk, OPTIONS)
     await initLogForIdentity(log, identity)
     const counter = new Counter()
-    const forgotten: number[] = []
-    const machine = new MembersMachine(counter, firstDirectory(identity), (id) => void forgotten.push(id))
+    const removedIds: number[] = []
+    const machine = new MembersMachine(counter, firstDirectory(identity), (id) => void removedIds.push(id))
     await restoreSnapshot(log, machine)
-    return new Node(group, identity, disk, log, { machine, counter, forgotten })
+    return new Node(group, identity, disk, log, { machine, counter, removedIds })
   }
 
   get id(): number {
     return this.identity.memberId
   }
 
-  view(): View {
+  view(): ClusterView {
     const { replica, group } = this
     return {
       self: this.id,
-      leads: replica.leads,
+      isLeader: replica.isLeader,
       leader: replica.status.leader,
       confState: replica.confState,
       directory: this.machine.directory,
       lastIndex: replica.status.lastIndex,
-      progress: replica.leads ? replica.progress() : [],
-      heardMsAgo: new Map([...this.heard].map(([id, ms]) => [id, group.nowMs - ms])),
+      progress: replica.isLeader ? replica.progress() : [],
+      msSinceContact: new Map([...this.heard].map(([id, ms]) => [id, group.nowMs - ms])),
       deadAfterMs: 1000,
       maxVoters: group.maxVoters,
-      promotes: group.promotes,
+      autoPromote: group.autoPromote,
     }
   }
 
   private send(to: number, message: Uint8Array): void {
     if (messageInfo(message)?.type === MSG_SNAP) this.transfers.offer(to, message)
-    else this.group.air.push({ from: this.id, to, message: Uint8Array.from(message) })
+    else this.group.inFlight.push({ from: this.id, to, message: Uint8Array.from(message) })
   }
 
   private async transfer(to: number): Promise<string> {
@@ -157,16 +157,16 @@ export class Node {
   async work(): Promise<boolean> {
     let did = false
     for (
-      let what = this.replica.turn(this.group.nowMs);
+      let what = this.replica.runOnce(this.group.nowMs);
       what !== IDLE;
-      what = this.replica.turn(this.group.nowMs)
+      what = this.replica.runOnce(this.group.nowMs)
     ) {
       did = true
       if (what !== WRITING) continue
       await this.replica.writing
       this.replica.finish(this.group.nowMs)
     }
-    this.transfers.turn(this.group.nowMs)
+    this.transfers.runOnce(this.group.nowMs)
     return did
   }
 }
@@ -174,14 +174,14 @@ export class Node {
 export class Group {
   readonly core: Awaited<ReturnType<typeof testCore>>
   readonly nodes = new Map<number, Node>()
-  air: { from: number; to: number; message: Uint8Array }[] = []
+  inFlight: { from: number; to: number; message: Uint8Array }[] = []
   nowMs = 0
   maxVoters = 5
   snapshotLogBytes = 1024 * 1024
   /** As in View: promote and demote members automatically to keep the number of voters odd. */
-  promotes = true
+  autoPromote = true
   /** For each of the next streams, the number of parts after which it breaks. */
-  breaks: number[] = []
+  streamBreaks: number[] = []
 
   private constructor(core: Group['core']) {
     this.core = core
@@ -213,7 +213,7 @@ export class Group {
 
   get leader(): Node | undefined {
     return this.living
-      .filter((n) => n.replica.leads)
+      .filter((n) => n.replica.isLeader)
       .sort((a, b) => b.replica.status.term - a.replica.status.term)[0]
   }
 
@@ -222,8 +222,8 @@ export class Group {
    */
   async elect(): Promise<void> {
     for (let i = 0; i < 20 && this.leader === undefined; i++) {
-      const { living } = this
-      living[i % living.length]!.replica.campaign()
+      const { living: liveMember } = this
+      liveMember[i % liveMember.length]!.replica.campaign()
       await this.until(() => this.leader !== undefined, 15)
     }
     if (this.leader === undefined) throw new Error('no leader was elected')
@@ -237,7 +237,7 @@ export class Group {
       for (let busy = true; busy; ) {
         busy = false
         for (const n of this.living) busy = (await n.work()) || busy
-        for (const { from, to, message } of this.air.splice(0)) {
+        for (const { from, to, message } of this.inFlight.splice(0)) {
           const node = this.nodes.get(to)
           if (node?.up !== true || this.nodes.get(from)?.up !== true) continue
           node.heard.set(from, this.nowMs)
@@ -246,36 +246,36 @@ export class Group {
         }
         await new Promise((resolve) => setImmediate(resolve))
       }
-      for (const n of this.living) void n.desk.turn(this.nowMs)
+      for (const n of this.living) void n.controller.runOnce(this.nowMs)
     }
     return what()
   }
 
   stream(from: number, to: number, head: Uint8Array, totalBytes: number): StreamOut {
     const node = this.nodes.get(to)
-    const breaksAt = this.breaks.shift() ?? Number.POSITIVE_INFINITY
+    const breaksAt = this.streamBreaks.shift() ?? Number.POSITIVE_INFINITY
     let parts = 0
-    const gone = (): StreamFailed => new StreamFailed('the bulk connection is down')
+    const removedMembers = (): StreamFailed => new StreamFailed('the bulk connection is down')
     const isConnected = (): boolean =>
       node?.up === true && this.nodes.get(to) === node && this.nodes.get(from)?.up === true
     const sink = isConnected() ? node!.transfers.stream({ group: 0, from, head, totalBytes }) : null
-    const usable = sink !== null && !('sentence' in sink) ? sink : null
+    const usable = sink !== null && !('message' in sink) ? sink : null
     const first =
       usable !== null
         ? Promise.resolve(usable.first)
-        : Promise.reject(sink !== null && 'sentence' in sink ? new StreamFailed(sink.sentence, true) : gone())
+        : Promise.reject(sink !== null && 'message' in sink ? new StreamFailed(sink.message, true) : removedMembers())
     first.catch(() => {})
     return {
       first,
       async write(part) {
         if (!isConnected() || ++parts > breaksAt) {
           usable?.broken('the connection broke')
-          throw gone()
+          throw removedMembers()
         }
         await usable!.write(Uint8Array.from(part))
       },
       async end() {
-        if (!isConnected()) throw gone()
+        if (!isConnected()) throw removedMembers()
         await usable!.end()
       },
       abort: () => usable?.broken('aborted'),

@@ -5,20 +5,20 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ConfState } from '@skep/raft'
 import { decodeMembershipResponse, encodeMembershipResponse } from './bootstrap/messages.ts'
-import { admission, memberRoleOf, nameOf, peersOf } from '../directory/directory.ts'
+import { checkAdmission, memberRoleOf, nameOf, peersOf } from '../directory/directory.ts'
 import { Group, identityOf, type Node } from './group.case.ts'
 import { leaveGroup } from './leave.ts'
 
 const R0 = { name: 'r0', id: 1, address: 'r0:1' }
 
-const add = (g: Group, id: number, name: string): Promise<{ ok: boolean; sentence: string }> =>
-  g.leader!.desk.request({ kind: 'add', id, name, address: `${name}:1` })
+const add = (g: Group, id: number, name: string): Promise<{ ok: boolean; message: string }> =>
+  g.leader!.controller.request({ kind: 'add', id, name, address: `${name}:1` })
 
 const addMember = async (g: Group, id: number, name: string): Promise<Node> => {
   const node = await g.start({ ...identityOf(id, name, []), known: g.leader!.machine.directory.members })
   const reply = add(g, id, name)
   await g.until(() => node.replica.applied > 0)
-  assert.deepEqual((await reply).ok, true, (await reply).sentence)
+  assert.deepEqual((await reply).ok, true, (await reply).message)
   return node
 }
 
@@ -87,10 +87,10 @@ test('a snapshot transfer completes despite repeatedly broken streams', async ()
   await g.start(identityOf(1, 'r0', [R0]))
   await g.elect()
   await write(g, ...Array.from({ length: 40 }, (_, i) => i))
-  g.breaks = [0, 1, 0]
+  g.streamBreaks = [0, 1, 0]
   await addMember(g, 2, 'r1')
   await assertConverged(g)
-  assert.equal(g.breaks.length, 0)
+  assert.equal(g.streamBreaks.length, 0)
   assert.equal(g.nodes.get(2)!.counter.sum, 780)
 })
 
@@ -131,18 +131,18 @@ test("a new member with a lost voter's name replaces it in one change, and the o
       [[lost, name]],
     )
     assert.deepEqual(
-      [n.forgotten.includes(lost), memberRoleOf(directory, confState, lost)],
+      [n.removedIds.includes(lost), memberRoleOf(directory, confState, lost)],
       [true, 'removed'],
     )
-    const refusal = admission(directory, confState, applied, { from: lost, name })
-    assert.equal(refusal?.code, 'removed member')
-    assert.match(refusal!.sentence, /delete its data directory and start it with --join/)
-    assert.equal(admission(directory, confState, applied, { from: 9, name }), null)
-    assert.equal(admission(directory, confState, applied, { from: 55, name: 'x' })?.code, 'unknown member')
-    assert.equal(admission(directory, confState, 0, { from: 55, name: 'x' }), null)
+    const rejection = checkAdmission(directory, confState, applied, { from: lost, name })
+    assert.equal(rejection?.code, 'removed member')
+    assert.match(rejection!.message, /delete its data directory and start it with --join/)
+    assert.equal(checkAdmission(directory, confState, applied, { from: 9, name }), null)
+    assert.equal(checkAdmission(directory, confState, applied, { from: 55, name: 'x' })?.code, 'unknown member')
+    assert.equal(checkAdmission(directory, confState, 0, { from: 55, name: 'x' }), null)
   }
   const again = await add(g, lost, name)
-  assert.match(again.sentence, /member IDs are never reused/)
+  assert.match(again.message, /member IDs are never reused/)
 })
 
 test('the directory survives a full restart, from the log and from a snapshot', async () => {
@@ -162,14 +162,14 @@ test('the directory survives a full restart, from the log and from a snapshot', 
 test('a leaving leader transfers leadership and is removed, and another voter is demoted to keep the count odd', async () => {
   const g = await three()
   const old = g.leader!
-  g.promotes = false
+  g.autoPromote = false
   const left = leaveGroup({
     identity: old.identity,
     view: () => old.view(),
-    desk: old.desk,
-    ask: async (address, question) => {
+    controller: old.controller,
+    query: async (address, query) => {
       const node = g.living.find((n) => `${n.identity.name}:1` === address)
-      return node!.desk.answer(question)
+      return node!.controller.handleQuery(query)
     },
     now: () => g.nowMs,
     pause: () => new Promise((resolve) => setImmediate(resolve)),
@@ -192,16 +192,16 @@ test('a leaving leader transfers leadership and is removed, and another voter is
 
 test('a leaving follower is released only after the joint configuration ends', async () => {
   const g = await three()
-  g.promotes = false
+  g.autoPromote = false
   const leader = g.leader!
   const leaver = g.living.find((n) => n !== leader)!
   const result: string[] = []
   const left = leaveGroup({
     identity: leaver.identity,
     view: () => leaver.view(),
-    desk: leaver.desk,
-    ask: async (_address, question) => {
-      const response = decodeMembershipResponse(await leader.desk.answer(question))!
+    controller: leaver.controller,
+    query: async (_address, query) => {
+      const response = decodeMembershipResponse(await leader.controller.handleQuery(query))!
       const still = leader.machine.directory.members.some((m) => m.id === leaver.id)
       result.push(`${response.is}${still ? ' while still a member' : ''}`)
       return encodeMembershipResponse(response)
@@ -225,13 +225,13 @@ test('removing the last voter promotes a learner in the same change', async () =
   await write(g, 4)
   const successor = await addMember(g, 2, 'r1')
   await assertConverged(g)
-  const reply = g.leader!.desk.request({ kind: 'remove', who: 'r0' })
-  assert.ok(await g.until(() => successor.replica.leads))
-  assert.match((await reply).sentence, /r0 is removed, and r1 replaces it as a voter/)
+  const reply = g.leader!.controller.request({ kind: 'remove', target: 'r0' })
+  assert.ok(await g.until(() => successor.replica.isLeader))
+  assert.match((await reply).message, /r0 is removed, and r1 replaces it as a voter/)
   // The remaining member leaves the joint configuration, so no other member needs to learn that it ended.
   assert.deepEqual(successor.replica.confState.votersOutgoing, [1])
   assert.ok(await g.until(() => successor.replica.confState.votersOutgoing.length === 0))
-  assert.ok(successor.replica.leads)
+  assert.ok(successor.replica.isLeader)
   g.kill(1)
   await write(g, 6)
   assert.equal(successor.counter.sum, 10)
@@ -243,12 +243,12 @@ test('removing the last voter promotes a learner in the same change', async () =
 
 test('of two concurrent requests, one succeeds and the other is told to retry', async () => {
   const g = await three()
-  g.promotes = false
+  g.autoPromote = false
   const [one, two] = [add(g, 11, 'r7'), add(g, 12, 'r8')]
   await g.until(() => false, 5)
   assert.deepEqual([(await one).ok, (await two).ok], [true, false])
-  assert.match((await two).sentence, /already in progress/)
-  const follower = g.living.find((n) => !n.replica.leads)!
-  const message = (await follower.desk.request({ kind: 'remove', who: 'r7' })).sentence
+  assert.match((await two).message, /already in progress/)
+  const follower = g.living.find((n) => !n.replica.isLeader)!
+  const message = (await follower.controller.request({ kind: 'remove', target: 'r7' })).message
   assert.match(message, /this replica is not the leader: send the request to r\d through its own control API/)
 })

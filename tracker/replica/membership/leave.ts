@@ -5,16 +5,16 @@
 import type { Identity } from './bootstrap/decide.ts'
 import { decodeMembershipResponse, encodeMembershipQuery } from './bootstrap/messages.ts'
 import type { MembershipController } from './controller.ts'
-import type { View } from './view.ts'
+import type { ClusterView } from './view.ts'
 
 const ROUND_MS = 200
 
 export type LeaveOptions = {
   readonly identity: Identity
-  readonly view: () => View
-  readonly desk: Pick<MembershipController, 'request'>
+  readonly view: () => ClusterView
+  readonly controller: Pick<MembershipController, 'request'>
   /** Sends one request to a replica and returns the response. */
-  readonly ask: (address: string, query: Uint8Array) => Promise<Uint8Array>
+  readonly query: (address: string, query: Uint8Array) => Promise<Uint8Array>
   readonly now: () => number
   readonly pause: (ms: number) => Promise<void>
   readonly untilMs: number
@@ -32,15 +32,15 @@ export const leaveGroup = async (o: LeaveOptions): Promise<string> => {
     const view = o.view()
     const { members } = view.directory
     if (!members.some((m) => m.id === id) || members.length === 1) return ''
-    if (view.leads) {
-      const reply = await o.desk.request({ kind: 'remove', who: String(id) })
+    if (view.isLeader) {
+      const reply = await o.controller.request({ kind: 'remove', target: String(id) })
       // Keep looping after success: the member is removed only when the joint configuration ends.
-      if (!reply.ok && !reply.again) return reply.sentence
-      reason = reply.sentence
+      if (!reply.ok && !reply.retryable) return reply.message
+      reason = reply.message
     } else {
       const address = members.find((m) => m.id === view.leader)?.address ?? ''
       const response =
-        address === '' ? null : await o.ask(address, query).then(decodeMembershipResponse, () => null)
+        address === '' ? null : await o.query(address, query).then(decodeMembershipResponse, () => null)
       if (response?.is === 'done') return ''
       if (response?.is === 'refused') return response.sentence
       if (response !== null && 'sentence' in response) reason = response.sentence

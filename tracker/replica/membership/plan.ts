@@ -7,39 +7,39 @@
 
 import { nameOf } from '../directory/directory.ts'
 import { renumber } from './renumber.ts'
-import { addressChangeStep, alive, bestLeader, byName, caughtUp, changeTo, checkQuorum, evenText, isLearner, isVoter, joint, lagText, memberOf, names, promotable, type Step, type View, wait } from './view.ts'
+import { addressChangeStep, isAlive, bestLeader, byName, isCaughtUp, confChangeTo, checkQuorum, evenVotersMessage, isLearner, isVoter, isJoint, describeLag, memberOf, names, promotable, type MembershipStep, type ClusterView, wait } from './view.ts'
 import { oddUpTo } from '../directory/voters.ts'
 
 /**
  * Returns the next automatic step, or null if there is nothing to do. A `wait` step gives the reason for the
  * status output.
  */
-export const planMembershipChange = (v: View): Step | null => {
-  if (!v.leads) return null
-  if (joint(v.confState)) return leaveJoint(v)
+export const planMembershipChange = (v: ClusterView): MembershipStep | null => {
+  if (!v.isLeader) return null
+  if (isJoint(v.confState)) return leaveJoint(v)
   // Without a quorum the change could not commit and would only block the next one.
   if (checkQuorum(v, v.confState.voters) !== null) return null
-  return updateAddress(v) ?? renumber(v) ?? replace(v) ?? (v.promotes ? (grow(v) ?? evenOut(v)) : null)
+  return updateAddress(v) ?? renumber(v) ?? replace(v) ?? (v.autoPromote ? (promoteLearners(v) ?? demoteToOddCount(v)) : null)
 }
 
 /**
  * Leaves an explicit joint configuration; other kinds end automatically. An outgoing leader first transfers
  * leadership to a remaining voter.
  */
-const leaveJoint = (v: View): Step | null => {
+const leaveJoint = (v: ClusterView): MembershipStep | null => {
   if (v.confState.autoLeave) return null
   if (!isVoter(v, v.self)) {
     const to = bestLeader(v, v.confState.voters)
     const name = nameOf(v.directory, v.self)
     if (to === null) return wait(`${name} is leaving the voters, but no remaining voter can take over as leader yet`)
-    return { kind: 'transfer', to, sentence: `transferring leadership to ${nameOf(v.directory, to)} because ${name} is leaving the voters` }
+    return { kind: 'transfer', to, message: `transferring leadership to ${nameOf(v.directory, to)} because ${name} is leaving the voters` }
   }
   const change = { steps: [], transition: 'auto', context: new Uint8Array() } as const
-  return { kind: 'change', change, sentence: 'the joint membership change is complete' }
+  return { kind: 'change', change, message: 'the joint membership change is complete' }
 }
 
 /** Updates the directory for a member that advertises a new address. */
-const updateAddress = (v: View): Step | null => {
+const updateAddress = (v: ClusterView): MembershipStep | null => {
   for (const { id, address } of v.moved ?? []) {
     const known = v.directory.members.find((m) => m.id === id)
     if (known !== undefined && known.address !== address) return addressChangeStep(v, known, address)
@@ -51,13 +51,13 @@ const updateAddress = (v: View): Step | null => {
  * Replaces a lost member with a new one of the same name. A voter is swapped in one joint change, once the
  * new member has caught up.
  */
-const replace = (v: View): Step | null => {
-  let waiting: Step | null = null
+const replace = (v: ClusterView): MembershipStep | null => {
+  let waiting: MembershipStep | null = null
   for (const id of byName(v, v.confState.learners)) {
     const { name } = memberOf(v, id)
     const old = v.directory.members.find((m) => m.id !== id && m.name === name && name !== '')
-    if (old === undefined || !alive(v, id) || (alive(v, old.id) && isLearner(v, old.id))) continue
-    if (alive(v, old.id)) {
+    if (old === undefined || !isAlive(v, id) || (isAlive(v, old.id) && isLearner(v, old.id))) continue
+    if (isAlive(v, old.id)) {
       waiting ??= wait(
         `${nameOf(v.directory, old.id)} is responding again, so ${nameOf(v.directory, id)} does not replace it: ` +
           `stop one of the two, or remove the new member (skep ctl remove ${id})`,
@@ -68,17 +68,17 @@ const replace = (v: View): Step | null => {
     if (isLearner(v, old.id))
       return {
         kind: 'change',
-        change: changeTo(
+        change: confChangeTo(
           v,
           voters,
           learners.filter((o) => o !== old.id),
         ),
-        sentence: `the lost learner ${name} (member ${old.id}) is replaced by member ${id}`,
+        message: `the lost learner ${name} (member ${old.id}) is replaced by member ${id}`,
       }
     if (!isVoter(v, old.id)) continue
-    if (!caughtUp(v, id)) {
+    if (!isCaughtUp(v, id)) {
       waiting ??= wait(
-        `${lagText(v, id)}: it will replace the lost voter (member ${old.id}) once it has caught up`,
+        `${describeLag(v, id)}: it will replace the lost voter (member ${old.id}) once it has caught up`,
       )
       continue
     }
@@ -91,20 +91,20 @@ const replace = (v: View): Step | null => {
     const { learner, ...record } = memberOf(v, id)
     return {
       kind: 'change',
-      change: changeTo(
+      change: confChangeTo(
         v,
         next,
         learners.filter((o) => o !== id),
         learner === true ? [record] : [],
       ),
-      sentence: `${name} (member ${id}) replaces the lost voter (member ${old.id})`,
+      message: `${name} (member ${id}) replaces the lost voter (member ${old.id})`,
     }
   }
   return waiting
 }
 
 /** Promotes as many learners as keeps the number of voters odd and within `maxVoters`. */
-const grow = (v: View): Step | null => {
+const promoteLearners = (v: ClusterView): MembershipStep | null => {
   const { voters, learners } = v.confState
   const ready = promotable(v)
   const target = oddUpTo(Math.min(voters.length + ready.length, v.maxVoters))
@@ -114,12 +114,12 @@ const grow = (v: View): Step | null => {
   if (checkQuorum(v, next) !== null) return null
   return {
     kind: 'change',
-    change: changeTo(
+    change: confChangeTo(
       v,
       next,
       learners.filter((id) => !chosen.includes(id)),
     ),
-    sentence: `promoted ${names(v, chosen)}: the cluster now has ${next.length} voters`,
+    message: `promoted ${names(v, chosen)}: the cluster now has ${next.length} voters`,
   }
 }
 
@@ -127,20 +127,20 @@ const grow = (v: View): Step | null => {
  * Demotes one of an even number of voters, which tolerates no more failures than one voter fewer. Prefers a
  * dead voter and never picks the leader.
  */
-const evenOut = (v: View): Step | null => {
+const demoteToOddCount = (v: ClusterView): MembershipStep | null => {
   const { voters, learners } = v.confState
   if (voters.length % 2 === 1) return null
   const others = byName(
     v,
     voters.filter((id) => id !== v.self),
   )
-  const demoted = others.filter((id) => !alive(v, id)).at(-1) ?? others.at(-1)
+  const demoted = others.filter((id) => !isAlive(v, id)).at(-1) ?? others.at(-1)
   if (demoted === undefined) return null
   const next = voters.filter((id) => id !== demoted)
   if (checkQuorum(v, next) !== null) return null
   return {
     kind: 'change',
-    change: changeTo(v, next, [...learners, demoted]),
-    sentence: `demoted ${nameOf(v.directory, demoted)} to learner: ${evenText(voters.length)}`,
+    change: confChangeTo(v, next, [...learners, demoted]),
+    message: `demoted ${nameOf(v.directory, demoted)} to learner: ${evenVotersMessage(voters.length)}`,
   }
 }

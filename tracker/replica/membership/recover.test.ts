@@ -12,7 +12,7 @@ import { memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
 import { encodeIdentity } from './bootstrap/decide.ts'
 import { initLogForIdentity } from './bootstrap/flow.ts'
-import { admission } from '../directory/directory.ts'
+import { checkAdmission } from '../directory/directory.ts'
 import { Group, identityOf, type Node } from './group.case.ts'
 import { encodeConfChange, recover } from './recover.ts'
 
@@ -72,7 +72,7 @@ test('one of three members recovers with all its data and rejects the others', a
   )
   const { directory } = node.machine
   const { confState, applied } = node.replica
-  assert.equal(admission(directory, confState, applied, { from: 3, name: 'r2' })?.code, 'removed member')
+  assert.equal(checkAdmission(directory, confState, applied, { from: 3, name: 'r2' })?.code, 'removed member')
   node.numbers.queue.push(1000)
   assert.ok(await alone.until(() => node.counter.sum === 1111))
   assert.match(text, /r1 continues as the only member, with all log entries up to index \d+/)
@@ -109,7 +109,7 @@ test('recovery works in the middle of a joint configuration change', async () =>
   const g = await Group.create()
   const node = await g.start(identityOf(1, 'r0', MEMBERS), disk)
   await node.log.setIdentity(encodeIdentity(node.identity))
-  const joint: Entry = {
+  const isJoint: Entry = {
     index: 2,
     term: 1,
     type: ENTRY_CONF_CHANGE_V2,
@@ -119,7 +119,7 @@ test('recovery works in the middle of a joint configuration change', async () =>
       { type: 'add-learner', id: 2 },
     ]),
   }
-  await node.log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [joint], sync: true })
+  await node.log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [isJoint], sync: true })
   const after = await recovered(g, 1)
   assert.deepEqual(after.node.replica.confState.voters, [1])
   assert.deepEqual(
@@ -132,7 +132,7 @@ test('recovery reads names from the snapshot and is idempotent', async () => {
   const g = await bootstrapped()
   await write(g, 5)
   const one = g.nodes.get(1)!
-  void g.leader!.desk.request({ kind: 'add', id: 9, name: 'r9', address: 'r9:1' })
+  void g.leader!.controller.request({ kind: 'add', id: 9, name: 'r9', address: 'r9:1' })
   assert.ok(await g.until(() => one.machine.directory.members.some((m) => m.id === 9)))
   await one.replica.snapshots.take(one.replica.applied, one.replica.confState)
   const { node, alone, text } = await recovered(g, 1)

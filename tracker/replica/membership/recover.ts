@@ -11,7 +11,7 @@ import { newestEntries } from '../log/initialize.ts'
 import type { LogStore } from '../log/log.ts'
 import { decodeIdentity, type Identity } from './bootstrap/decide.ts'
 import { firstDirectory } from './bootstrap/flow.ts'
-import { configured, type Directory, idsOf, nameOf } from '../directory/directory.ts'
+import { applyConfiguration, type Directory, idsOf, nameOf } from '../directory/directory.ts'
 import { decodeDirectory } from '../directory/members-machine.ts'
 
 export type RecoverReport = {
@@ -38,9 +38,9 @@ export const recover = async (
   log: LogStore,
   core: Core,
   force: boolean,
-  level: number,
+  clusterVersion: number,
 ): Promise<RecoverReport> => {
-  const identity = log.identity === null ? null : decodeIdentity(log.identity, level)
+  const identity = log.identity === null ? null : decodeIdentity(log.identity, clusterVersion)
   const error = checkRecoverable(log, identity)
   if (error !== null || identity === null) return rejectedReport(identity, error ?? '')
   const { confState, directory } = await replay(log, core, identity)
@@ -64,7 +64,7 @@ export const recover = async (
     sync: true,
   })
   // The recorded incarnations, and any rejection of this one, belong to the old cluster.
-  await log.setLives(new Uint8Array(), true)
+  await log.setIncarnations(new Uint8Array(), true)
   return { ...report, done: true }
 }
 
@@ -124,7 +124,7 @@ const replay = async (
       const members = ready.committed.filter((e) => e.type !== 0)
       for (const e of members.map((entry) => ({ ...entry, data: Uint8Array.from(entry.data) }))) {
         confState = core.applyConfChange(handle, e)
-        directory = configured(directory, confState, e)
+        directory = applyConfiguration(directory, confState, e)
       }
       core.advance(handle)
     }
@@ -196,7 +196,7 @@ const describe = (
   }
   if (others.length === 0 && confState.voters.length === 1)
     return { ...base, sentences: [`${name} is already the only member: start it normally`] }
-  const gone = removed.map((m) => `${m.name} (member ${m.id}${m.voter ? '' : ', learner'})`).join(', ')
+  const removedMembers = removed.map((m) => `${m.name} (member ${m.id}${m.voter ? '' : ', learner'})`).join(', ')
   return {
     ...base,
     sentences: [
@@ -210,7 +210,7 @@ const describe = (
         : [
             `${name} was a learner, so it may be further behind than a voter: recover from a voter if one survives.`,
           ]),
-      `Removed from the cluster: ${gone || 'none'}. Their member IDs are never reused.`,
+      `Removed from the cluster: ${removedMembers || 'none'}. Their member IDs are never reused.`,
       'Before you start this replica, make sure that no removed member is running or can restart with its old data. ' +
         'A majority of them would form a second cluster with the same ID. Delete their data directories, then start them ' +
         'with --join to add them as new members.',

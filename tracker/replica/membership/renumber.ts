@@ -4,34 +4,34 @@
 
 import { encodeContext, type Member } from '../directory/directory.ts'
 import { byNaturalName, lowestFree, numbersOf, ordinalNumber } from '../directory/numbers.ts'
-import { alive, isVoter, type Step, type View } from './view.ts'
+import { isAlive, isVoter, type MembershipStep, type ClusterView } from './view.ts'
 
 /** A member that has been unreachable for this long loses its number to one that requests it. */
 const NUMBER_EXPIRY_MS = 600_000
 
-export const takenText = (number: number, holder: string, name: string): string =>
+export const numberTakenMessage = (number: number, holder: string, name: string): string =>
   `ID ${number} is already used by ${holder}: start ${name} with another --id, or without --id`
 
 /**
  * Returns true if the member keeps its number. One that this leader has never heard from keeps it, because
  * the length of its absence is unknown.
  */
-const keepsNumber = (v: View, id: number): boolean =>
-  id === v.self || (v.heardMsAgo.get(id) ?? 0) <= Math.max(NUMBER_EXPIRY_MS, v.deadAfterMs)
+const keepsNumber = (v: ClusterView, id: number): boolean =>
+  id === v.self || (v.msSinceContact.get(id) ?? 0) <= Math.max(NUMBER_EXPIRY_MS, v.deadAfterMs)
 
 /**
  * Returns the number field for a new member's record, or an error message if the requested number is taken.
  */
 export const numberForNewMember = (
-  v: View,
+  v: ClusterView,
   name: string,
   desired: number,
 ): { readonly number?: number } | string => {
   const now = numbersOf(v.directory.members)
   const others = v.directory.members.filter((m) => m.name !== name)
   const holder = others.find((m) => now.get(m.id) === desired && keepsNumber(v, m.id))
-  if (desired > 0 && holder !== undefined) return takenText(desired, holder.name, name)
-  if (v.wishes === undefined) return {}
+  if (desired > 0 && holder !== undefined) return numberTakenMessage(desired, holder.name, name)
+  if (v.desiredNumbers === undefined) return {}
   const sameName = v.directory.members.find((m) => m.name === name)
   const taken = others.map((m) => now.get(m.id)!)
   const candidates = [desired, sameName === undefined ? 0 : now.get(sameName.id)!, ordinalNumber(name)]
@@ -42,10 +42,10 @@ export const numberForNewMember = (
 /**
  * Returns the change that gives members their requested numbers where possible, or null if none is needed.
  */
-export const renumber = (v: View): Step | null => {
-  if (v.wishes === undefined) return null
+export const renumber = (v: ClusterView): MembershipStep | null => {
+  if (v.desiredNumbers === undefined) return null
   const { members } = v.directory
-  const next = resolveNumbers(v, v.wishes)
+  const next = resolveNumbers(v, v.desiredNumbers)
   const updated = members.flatMap((m): Member[] => {
     const number = next.get(m.id)!
     return number === (m.number ?? ordinalNumber(m.name)) || number === 0 ? [] : [{ ...m, number }]
@@ -57,7 +57,7 @@ export const renumber = (v: View): Step | null => {
   return {
     kind: 'change',
     change: { steps: [{ type, id: first.id }], transition: 'auto', context: encodeContext(updated) },
-    sentence: [...updated]
+    message: [...updated]
       .sort(byNaturalName)
       .map((m) => `${m.name} now has ID ${m.number}`)
       .join(', '),
@@ -66,13 +66,13 @@ export const renumber = (v: View): Step | null => {
 
 /** Returns each member's number after resolving all requests. Two members may swap numbers. */
 const resolveNumbers = (
-  v: View,
+  v: ClusterView,
   desiredNumbers: ReadonlyMap<number, number>,
 ): ReadonlyMap<number, number> => {
   const members = [...v.directory.members].sort(byNaturalName)
   const now = numbersOf(members)
   const next = new Map(
-    members.map((m) => [m.id, (alive(v, m.id) && desiredNumbers.get(m.id)) || now.get(m.id)!]),
+    members.map((m) => [m.id, (isAlive(v, m.id) && desiredNumbers.get(m.id)) || now.get(m.id)!]),
   )
   const stays = (m: Member): boolean => next.get(m.id) === now.get(m.id)
   const rivals = (m: Member): Member[] =>

@@ -7,35 +7,35 @@ import { test } from 'node:test'
 import type { ConfChange, ConfState, Progress } from '@skep/raft'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import fc from 'fast-check'
-import { configured, type Directory, EMPTY_DIRECTORY, idsOf, type Member, nameOf } from '../directory/directory.ts'
+import { applyConfiguration, type Directory, EMPTY_DIRECTORY, idsOf, type Member, nameOf } from '../directory/directory.ts'
 import { numbersOf } from '../directory/numbers.ts'
 import { planMembershipChange } from './plan.ts'
-import { decide, type MembershipRequest } from './requests.ts'
-import { majority, type Step, type View } from './view.ts'
+import { decideRequest, type MembershipRequest } from './requests.ts'
+import { majority, type MembershipStep, type ClusterView } from './view.ts'
 
 type MemberState = { id: number; lag: number | null; silentMs: number | null }
 type World = {
   self: number
-  leads: boolean
+  isLeader: boolean
   leader: number
   confState: ConfState
   directory: Directory
-  who: Map<number, MemberState>
+  target: Map<number, MemberState>
   max: number
-  promotes: boolean
+  autoPromote: boolean
   index: number
   /** Requested numbers by member ID, or null if the cluster version does not support numbers. */
-  wishes: Map<number, number> | null
+  desiredNumbers: Map<number, number> | null
 }
 
-const viewOf = (w: World): View => ({
+const viewOf = (w: World): ClusterView => ({
   self: w.self,
-  leads: w.leads,
+  isLeader: w.isLeader,
   leader: w.leader,
   confState: w.confState,
   directory: w.directory,
   lastIndex: 10_000,
-  progress: [...w.who.values()].flatMap(({ id, lag }): Progress[] =>
+  progress: [...w.target.values()].flatMap(({ id, lag }): Progress[] =>
     lag === null
       ? []
       : [
@@ -50,13 +50,13 @@ const viewOf = (w: World): View => ({
           },
         ],
   ),
-  heardMsAgo: new Map(
-    [...w.who.values()].flatMap(({ id, silentMs }) => (silentMs === null ? [] : [[id, silentMs]])),
+  msSinceContact: new Map(
+    [...w.target.values()].flatMap(({ id, silentMs }) => (silentMs === null ? [] : [[id, silentMs]])),
   ),
   deadAfterMs: 2000,
   maxVoters: w.max,
-  promotes: w.promotes,
-  ...(w.wishes === null ? {} : { wishes: w.wishes }),
+  autoPromote: w.autoPromote,
+  ...(w.desiredNumbers === null ? {} : { desiredNumbers: w.desiredNumbers }),
 })
 
 /** Returns the configuration after a change, skipping the joint phase. */
@@ -82,7 +82,7 @@ const put = (w: World, change: ConfChange): void => {
     removed: w.directory.removed,
     members: [...w.directory.members.filter((m) => !members.some((n) => n.id === m.id)), ...members],
   }
-  const { members: now, removed } = configured(before, w.confState, null)
+  const { members: now, removed } = applyConfiguration(before, w.confState, null)
   w.index++
   w.directory = { members: now, removed: removed.map((r) => (r.index === 0 ? { ...r, index: w.index } : r)) }
 }
@@ -91,8 +91,8 @@ const cluster = (c: Case): World => {
   const members: Member[] = []
   const voters: number[] = []
   const learners: number[] = []
-  const who = new Map<number, MemberState>()
-  const wishes = new Map<number, number>()
+  const target = new Map<number, MemberState>()
+  const desiredNumbers = new Map<number, number>()
   let self = 0
   for (const [i, line] of c.input.split('\n').entries()) {
     const [name, kind, ...more] = line.trim().split(/\s+/)
@@ -106,12 +106,12 @@ const cluster = (c: Case): World => {
       ...(more.includes('kept') ? { learner: true } : {}),
       ...(option('number') === undefined ? {} : { number: Number(option('number')) }),
     })
-    wishes.set(id, Number(option('wish') ?? 0))
+    desiredNumbers.set(id, Number(option('wish') ?? 0))
     if (kind === 'voter') voters.push(id)
     else learners.push(id)
     const silent = option('silent')
     const lag = option('lag') ?? '0'
-    who.set(id, {
+    target.set(id, {
       id,
       lag: lag === 'unknown' ? null : Number(lag),
       silentMs: silent === 'never' ? null : Number(silent ?? 100),
@@ -121,7 +121,7 @@ const cluster = (c: Case): World => {
   const outgoing = c.options.get('joint') === undefined ? [] : [...voters]
   return {
     self,
-    leads: !c.words.includes('follower'),
+    isLeader: !c.words.includes('follower'),
     leader: c.words.includes('leaderless') ? 0 : self,
     confState: {
       voters,
@@ -131,24 +131,24 @@ const cluster = (c: Case): World => {
       autoLeave: c.options.get('joint') === 'auto',
     },
     directory: { members, removed: [] },
-    who,
+    target,
     max: integerOption(c, 'max', 5),
-    promotes: !c.words.includes('operator'),
+    autoPromote: !c.words.includes('operator'),
     index: 100,
-    wishes: c.words.includes('old') ? null : wishes,
+    desiredNumbers: c.words.includes('old') ? null : desiredNumbers,
   }
 }
 
-const describeStep = (w: World, step: Step | null): string => {
+const describeStep = (w: World, step: MembershipStep | null): string => {
   if (step === null) return 'nothing to do'
   if (step.kind !== 'change')
-    return `${step.kind}${step.kind === 'transfer' ? ` to ${nameOf(w.directory, step.to)}` : ''}: ${step.sentence}`
+    return `${step.kind}${step.kind === 'transfer' ? ` to ${nameOf(w.directory, step.to)}` : ''}: ${step.message}`
   const call = (id: number): string => {
     const name = nameOf(w.directory, id)
     return name === `member ${id}` ? `#${id}` : name
   }
   const steps = step.change.steps.map((s) => `${s.type} ${call(s.id)}`).join(', ')
-  const lines = [`change: ${steps || 'leave the joint configuration'}`, `  "${step.sentence}"`]
+  const lines = [`change: ${steps || 'leave the joint configuration'}`, `  "${step.message}"`]
   put(w, step.change)
   const list = (ids: readonly number[]): string =>
     [...ids]
@@ -172,9 +172,9 @@ const requestOf = (c: Case): MembershipRequest => {
       ...(c.words.includes('learner') ? { learner: true } : {}),
       ...(c.options.has('wish') ? { number: integerOption(c, 'wish') } : {}),
     }
-  if (c.command === 'remove') return { kind: 'remove', who: c.words[0]! }
+  if (c.command === 'remove') return { kind: 'remove', target: c.words[0]! }
   if (c.command === 'transfer') return { kind: 'transfer', to: c.words[0] ?? '' }
-  if (c.command === 'promote' || c.command === 'demote') return { kind: c.command, who: c.words }
+  if (c.command === 'promote' || c.command === 'demote') return { kind: c.command, target: c.words }
   throw new Error(`${c.place}: unknown command ${c.command}`)
 }
 
@@ -191,19 +191,19 @@ for (const file of readdirSync(FOLDER))
       if (c.command === 'numbers') return numbersText(world)
       if (c.command === 'wish') {
         for (const [name, number] of c.options)
-          world.wishes!.set(world.directory.members.find((m) => m.name === name)!.id, Number(number))
+          world.desiredNumbers!.set(world.directory.members.find((m) => m.name === name)!.id, Number(number))
         return 'ok'
       }
       if (c.command !== 'is')
         return describeStep(
           world,
-          c.command === 'tend' ? planMembershipChange(viewOf(world)) : decide(viewOf(world), requestOf(c)),
+          c.command === 'tend' ? planMembershipChange(viewOf(world)) : decideRequest(viewOf(world), requestOf(c)),
         )
       const member = world.directory.members.find((m) => String(m.id) === c.words[0] || m.name === c.words[0])
       const id = member?.id ?? Number(c.words[0])
       const lag = c.options.get('lag') ?? '0'
       const silent = c.options.get('silent') ?? '100'
-      world.who.set(id, {
+      world.target.set(id, {
         id,
         lag: lag === 'unknown' ? null : Number(lag),
         silentMs: silent === 'never' ? null : Number(silent),
@@ -218,33 +218,33 @@ type Act = readonly [what: number, a: number, b: number, lag: number, silentMs: 
  * Runs random requests and failures against a cluster with up to nine member names, calling `check` after
  * each.
  */
-const play = (acts: readonly Act[], check: (w: World, before: World, step: Step | null) => void): void => {
+const play = (acts: readonly Act[], check: (w: World, before: World, step: MembershipStep | null) => void): void => {
   const w: World = {
     self: 1,
-    leads: true,
+    isLeader: true,
     leader: 1,
     confState: { voters: [1], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false },
     directory: { ...EMPTY_DIRECTORY, members: [{ id: 1, name: 'r1', address: 'a:1' }] },
-    who: new Map(),
+    target: new Map(),
     max: 5,
-    promotes: true,
+    autoPromote: true,
     index: 1,
-    wishes: new Map(),
+    desiredNumbers: new Map(),
   }
   let ids = 1
   for (const [what, a, b, lag, silentMs] of acts) {
     const members = w.directory.members
     const pick = (n: number): string => String(members[n % members.length]!.id)
     const before = { ...w }
-    let step: Step | null = null
-    if (what === 0) w.who.set(Number(pick(a)), { id: Number(pick(a)), lag, silentMs })
+    let step: MembershipStep | null = null
+    if (what === 0) w.target.set(Number(pick(a)), { id: Number(pick(a)), lag, silentMs })
     else if (what === 1) {
-      w.who.set(++ids, { id: ids, lag, silentMs })
-      step = decide(viewOf(w), { kind: 'add', id: ids, name: `r${a % 9}`, address: `h${ids}:${b + 1}` })
-    } else if (what === 2) step = decide(viewOf(w), { kind: 'promote', who: [pick(a), pick(b)] })
-    else if (what === 3) step = decide(viewOf(w), { kind: 'demote', who: [pick(a), pick(b)] })
-    else if (what === 4) step = decide(viewOf(w), { kind: 'remove', who: pick(a) })
-    else if (what === 5) step = decide(viewOf(w), { kind: 'transfer', to: pick(a) })
+      w.target.set(++ids, { id: ids, lag, silentMs })
+      step = decideRequest(viewOf(w), { kind: 'add', id: ids, name: `r${a % 9}`, address: `h${ids}:${b + 1}` })
+    } else if (what === 2) step = decideRequest(viewOf(w), { kind: 'promote', target: [pick(a), pick(b)] })
+    else if (what === 3) step = decideRequest(viewOf(w), { kind: 'demote', target: [pick(a), pick(b)] })
+    else if (what === 4) step = decideRequest(viewOf(w), { kind: 'remove', target: pick(a) })
+    else if (what === 5) step = decideRequest(viewOf(w), { kind: 'transfer', to: pick(a) })
     else step = planMembershipChange(viewOf(w))
     if (step?.kind === 'transfer') w.self = w.leader = step.to
     if (step?.kind === 'change') put(w, step.change)
@@ -273,7 +273,7 @@ test('every change keeps an odd number of voters and a live quorum, reuses no ID
         const v = viewOf({ ...before, directory: w.directory })
         assert.equal(voters.length % 2, 1)
         assert.ok(voters.length <= 7)
-        const live = voters.filter((id) => id === before.self || (v.heardMsAgo.get(id) ?? 1e9) <= 2000)
+        const live = voters.filter((id) => id === before.self || (v.msSinceContact.get(id) ?? 1e9) <= 2000)
         assert.ok(live.length >= majority(voters.length))
         for (const id of idsOf(w.confState))
           if (!idsOf(before.confState).includes(id)) {
@@ -302,11 +302,11 @@ test('automatic changes converge', () => {
   fc.assert(
     fc.property(fc.array(act, { maxLength: 30 }), (acts) => {
       const idleSteps = Array.from({ length: 12 }, (): Act => [6, 0, 0, 0, 100])
-      let last: Step | null = null
+      let last: MembershipStep | null = null
       play([...acts, ...idleSteps], (_w, _b, step) => {
         last = step
       })
-      assert.notEqual((last as Step | null)?.kind, 'change')
+      assert.notEqual((last as MembershipStep | null)?.kind, 'change')
     }),
     { numRuns: 200 },
   )

@@ -7,7 +7,7 @@
 
 import { addressOf, MAX_MEMBERS, type Member, nameOf } from '../directory/directory.ts'
 import { numberForNewMember } from './renumber.ts'
-import { addressChangeStep, alive, bestLeader, byName, caughtUp, changeTo, checkQuorum, done, evenText, find, isLearner, isVoter, joint, lagText, memberOf, names, promotable, refuse, rejectPermanently, type Step, silenceText, type View, wait } from './view.ts'
+import { addressChangeStep, isAlive, bestLeader, byName, isCaughtUp, confChangeTo, checkQuorum, done, evenVotersMessage, find, isLearner, isVoter, isJoint, describeLag, memberOf, names, promotable, refuse, rejectPermanently, type MembershipStep, describeSilence, type ClusterView, wait } from './view.ts'
 import { MAX_VOTERS } from '../directory/voters.ts'
 
 export type MembershipRequest =
@@ -21,30 +21,30 @@ export type MembershipRequest =
       /** The requested member number (`--id`), if any. */
       readonly number?: number
     }
-  | { readonly kind: 'promote'; readonly who: readonly string[] }
-  | { readonly kind: 'demote'; readonly who: readonly string[] }
-  | { readonly kind: 'remove'; readonly who: string }
+  | { readonly kind: 'promote'; readonly target: readonly string[] }
+  | { readonly kind: 'demote'; readonly target: readonly string[] }
+  | { readonly kind: 'remove'; readonly target: string }
   /** If `to` is '', the best candidate is chosen. */
   | { readonly kind: 'transfer'; readonly to: string }
 
 /** Returns the next step for a request. */
-export const decide = (v: View, request: MembershipRequest): Step => {
-  if (!v.leads) return refuse(notLeading(v))
-  if (joint(v.confState))
+export const decideRequest = (v: ClusterView, request: MembershipRequest): MembershipStep => {
+  if (!v.isLeader) return refuse(notLeaderMessageOf(v))
+  if (isJoint(v.confState))
     return wait(
       'a joint membership change is already in progress: retry in a moment',
     )
-  const stuck = checkQuorum(v, v.confState.voters)
-  if (stuck !== null) return refuse(`cannot change membership without a quorum: ${stuck}`)
+  const quorumError = checkQuorum(v, v.confState.voters)
+  if (quorumError !== null) return refuse(`cannot change membership without a quorum: ${quorumError}`)
   if (request.kind === 'add') return add(v, request)
   if (request.kind === 'transfer') return transfer(v, request.to)
   const ids: number[] = []
-  for (const text of request.kind === 'remove' ? [request.who] : request.who) {
+  for (const text of request.kind === 'remove' ? [request.target] : request.target) {
     const id = find(v, text)
     if (typeof id === 'string') {
       // Removal is idempotent, because the client may have missed the first response.
-      const gone = v.directory.removed.some((m) => m.name === text || String(m.id) === text)
-      return request.kind === 'remove' && gone ? done(id) : refuse(id)
+      const removedMembers = v.directory.removed.some((m) => m.name === text || String(m.id) === text)
+      return request.kind === 'remove' && removedMembers ? done(id) : refuse(id)
     }
     if (!ids.includes(id)) ids.push(id)
   }
@@ -53,8 +53,8 @@ export const decide = (v: View, request: MembershipRequest): Step => {
   return remove(v, ids[0]!)
 }
 
-export const notLeading = (v: View): string =>
-  notLeaderMessage(v.leader === 0 ? '' : nameOf(v.directory, v.leader), v.controlOf?.(v.leader) ?? '')
+export const notLeaderMessageOf = (v: ClusterView): string =>
+  notLeaderMessage(v.leader === 0 ? '' : nameOf(v.directory, v.leader), v.controlAddressOf?.(v.leader) ?? '')
 
 /**
  * Returns the message that redirects a client to the leader. `leader` is its name, or '' if there is none.
@@ -67,7 +67,7 @@ export const notLeaderMessage = (leader: string, control: string): string => {
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
 
-const add = (v: View, r: Extract<MembershipRequest, { kind: 'add' }>): Step => {
+const add = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }>): MembershipStep => {
   if (!NAME.test(r.name))
     return rejectPermanently(
       `invalid member name "${r.name}": use at most 63 letters, digits, dots, dashes and underscores`,
@@ -76,10 +76,10 @@ const add = (v: View, r: Extract<MembershipRequest, { kind: 'add' }>): Step => {
     return rejectPermanently(
       `invalid member address "${r.address}": use the host:port at which other replicas can reach the replica port`,
     )
-  const gone = v.directory.removed.find((m) => m.id === r.id)
-  if (gone !== undefined)
+  const removedMembers = v.directory.removed.find((m) => m.id === r.id)
+  if (removedMembers !== undefined)
     return rejectPermanently(
-      `member ${r.id} ("${gone.name}") was removed by log entry ${gone.index}, and member IDs are never reused: ` +
+      `member ${r.id} ("${removedMembers.name}") was removed by log entry ${removedMembers.index}, and member IDs are never reused: ` +
         'delete the data directory of that replica and start it with --join to add it as a new member',
     )
   const numberField = numberForNewMember(v, r.name, r.number ?? 0)
@@ -94,7 +94,7 @@ const add = (v: View, r: Extract<MembershipRequest, { kind: 'add' }>): Step => {
   const known = v.directory.members.find((m) => m.id === r.id)
   if (known !== undefined) return rejoin(v, known, member)
   const other = v.directory.members.find(
-    (m) => m.name !== r.name && m.address === r.address && alive(v, m.id),
+    (m) => m.name !== r.name && m.address === r.address && isAlive(v, m.id),
   )
   if (other !== undefined)
     return refuse(
@@ -104,7 +104,7 @@ const add = (v: View, r: Extract<MembershipRequest, { kind: 'add' }>): Step => {
 }
 
 /** Handles a repeated join request, which updates the member's address if it has changed. */
-const rejoin = (v: View, known: Member, requested: Member): Step => {
+const rejoin = (v: ClusterView, known: Member, requested: Member): MembershipStep => {
   if (known.name !== requested.name)
     return rejectPermanently(
       `member ${requested.id} is named "${known.name}", not "${requested.name}": start it with --name ${known.name}`,
@@ -113,13 +113,13 @@ const rejoin = (v: View, known: Member, requested: Member): Step => {
   return addressChangeStep(v, known, requested.address)
 }
 
-const addNewMember = (v: View, member: Member): Step => {
+const addNewMember = (v: ClusterView, member: Member): MembershipStep => {
   const { voters, learners } = v.confState
   const same = v.directory.members.filter((m) => m.name === member.name)
-  const living = same.find((m) => alive(v, m.id))
-  if (living !== undefined)
+  const liveMember = same.find((m) => isAlive(v, m.id))
+  if (liveMember !== undefined)
     return refuse(
-      `a member named ${member.name} is already running at ${living.address || 'an unknown address'} (member ${living.id}): ` +
+      `a member named ${member.name} is already running at ${liveMember.address || 'an unknown address'} (member ${liveMember.id}): ` +
         'choose another --name, or stop that member first if this replica should replace it',
     )
   // Learners with the same name are removed immediately. A voter stays until the new member can replace it.
@@ -130,65 +130,65 @@ const addNewMember = (v: View, member: Member): Step => {
       `the cluster already has the maximum of ${MAX_MEMBERS} members: remove one first (skep ctl remove)`,
     )
   const kept = learners.filter((id) => !stale.includes(id))
-  const sentence =
+  const message =
     lost === undefined
       ? `${member.name} joins as a learner`
       : `${member.name} joins as a learner to replace the lost voter with the same name (member ${lost.id}, ` +
-        `${silenceText(v, lost.id)}); a joint change will swap the two once the learner has caught up`
-  return { kind: 'change', change: changeTo(v, voters, [...kept, member.id], [member]), sentence }
+        `${describeSilence(v, lost.id)}); a joint change will swap the two once the learner has caught up`
+  return { kind: 'change', change: confChangeTo(v, voters, [...kept, member.id], [member]), message }
 }
 
-const promote = (v: View, ids: readonly number[]): Step => {
+const promote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
   const wanted = ids.filter((id) => !isVoter(v, id))
   if (wanted.length === 0) return done(`${names(v, ids)} ${verb(ids, 'is already a voter', 'are already voters')}`)
   for (const id of wanted)
-    if (!caughtUp(v, id))
+    if (!isCaughtUp(v, id))
       return refuse(
-        `${lagText(v, id)}: a voter that has not caught up would delay commits. Promote it later`,
+        `${describeLag(v, id)}: a voter that has not caught up would delay commits. Promote it later`,
       )
   // A learner with the name of a lost voter replaces that voter.
   const replaced = wanted.flatMap((id) => lostVotersWithSameName(v, id))
   const voters = [...v.confState.voters.filter((id) => !replaced.includes(id)), ...wanted]
   if (voters.length > MAX_VOTERS)
     return refuse(`${voters.length} voters would exceed the maximum of ${MAX_VOTERS}; more voters only slow down commits`)
-  if (voters.length % 2 === 0) return refuse(evenPromotion(v, voters, wanted))
+  if (voters.length % 2 === 0) return refuse(evenPromotionMessage(v, voters, wanted))
   return change(
     v,
     voters,
-    unflagged(v, wanted),
+    clearLearnerFlags(v, wanted),
     replaced,
     `promoted ${names(v, wanted)} to ${verb(wanted, 'voter', 'voters')}`,
   )
 }
 
-const lostVotersWithSameName = (v: View, id: number): number[] =>
-  v.confState.voters.filter((o) => memberOf(v, o).name === memberOf(v, id).name && !alive(v, o))
+const lostVotersWithSameName = (v: ClusterView, id: number): number[] =>
+  v.confState.voters.filter((o) => memberOf(v, o).name === memberOf(v, id).name && !isAlive(v, o))
 
-const evenPromotion = (v: View, voters: readonly number[], wanted: readonly number[]): string => {
+const evenPromotionMessage = (v: ClusterView, voters: readonly number[], wanted: readonly number[]): string => {
   const others = promotable(v).filter((id) => !wanted.includes(id))
   const first = others[0]
   const advice =
     first === undefined
       ? 'start another replica with --join and promote both at once'
       : `promote a second learner at the same time: skep ctl promote ${names(v, [...wanted, first]).replaceAll(',', '')}`
-  return `${evenText(voters.length)}: ${advice}`
+  return `${evenVotersMessage(voters.length)}: ${advice}`
 }
 
-const demote = (v: View, ids: readonly number[]): Step => {
+const demote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
   const wanted = ids.filter((id) => isVoter(v, id))
   if (wanted.length === 0) return done(`${names(v, ids)} ${verb(ids, 'is already a learner', 'are already learners')}`)
   const voters = v.confState.voters.filter((id) => !wanted.includes(id))
   if (voters.length === 0) return refuse('cannot demote all voters: at least one voter must remain')
   if (voters.length % 2 === 0)
     return refuse(
-      `${evenText(voters.length)}: ` + `demote a second voter at the same time (one of ${names(v, byName(v, voters))})`,
+      `${evenVotersMessage(voters.length)}: ` + `demote a second voter at the same time (one of ${names(v, byName(v, voters))})`,
     )
   if (wanted.includes(v.self)) return transferAway(v, voters, 'demoted')
   const records = wanted.map((id) => ({ ...memberOf(v, id), learner: true }))
   return change(v, voters, records, [], `demoted ${names(v, wanted)} to ${verb(wanted, 'learner', 'learners')}`)
 }
 
-const remove = (v: View, id: number): Step => {
+const remove = (v: ClusterView, id: number): MembershipStep => {
   const name = nameOf(v.directory, id)
   const { voters } = v.confState
   if (v.directory.members.length === 1)
@@ -205,7 +205,7 @@ const remove = (v: View, id: number): Step => {
     return change(
       v,
       [...left, successor],
-      unflagged(v, [successor]),
+      clearLearnerFlags(v, [successor]),
       [id],
       `${name} is removed, and ${nameOf(v.directory, successor)} replaces it as a voter`,
     )
@@ -213,21 +213,21 @@ const remove = (v: View, id: number): Step => {
   const candidates = byName(
     v,
     left.filter((o) => o !== v.self),
-  ).sort((a, b) => Number(alive(v, a)) - Number(alive(v, b)))
-  const spare = candidates.filter((o) => alive(v, o) === alive(v, candidates[0]!)).at(-1)!
+  ).sort((a, b) => Number(isAlive(v, a)) - Number(isAlive(v, b)))
+  const spare = candidates.filter((o) => isAlive(v, o) === isAlive(v, candidates[0]!)).at(-1)!
   const rest = left.filter((o) => o !== spare)
   return change(
     v,
     rest,
     [],
     [id],
-    `${name} is removed, and ${nameOf(v.directory, spare)} is demoted to learner: ${evenText(left.length)}. ` +
+    `${name} is removed, and ${nameOf(v.directory, spare)} is demoted to learner: ${evenVotersMessage(left.length)}. ` +
       'It is promoted again as soon as a second learner is available',
   )
 }
 
 /** Removes the only voter. A learner must be promoted in the same change, or no member could lead. */
-const replaceLastVoter = (v: View, id: number): Step => {
+const replaceLastVoter = (v: ClusterView, id: number): MembershipStep => {
   const successor = promotable(v)[0]
   const name = nameOf(v.directory, id)
   if (successor === undefined)
@@ -238,13 +238,13 @@ const replaceLastVoter = (v: View, id: number): Step => {
   return change(
     v,
     [successor],
-    unflagged(v, [successor]),
+    clearLearnerFlags(v, [successor]),
     [id],
     `${name} is removed, and ${nameOf(v.directory, successor)} replaces it as a voter`,
   )
 }
 
-const transfer = (v: View, to: string): Step => {
+const transfer = (v: ClusterView, to: string): MembershipStep => {
   if (to === '') return transferAway(v, v.confState.voters, '')
   const id = find(v, to)
   if (typeof id === 'string') return refuse(id)
@@ -253,15 +253,15 @@ const transfer = (v: View, to: string): Step => {
     return refuse(
       `${nameOf(v.directory, id)} is a learner and cannot become the leader: promote it first (skep ctl promote)`,
     )
-  if (!caughtUp(v, id)) return refuse(`${lagText(v, id)}: it cannot become the leader now`)
-  return { kind: 'transfer', to: id, sentence: `transferring leadership to ${nameOf(v.directory, id)}` }
+  if (!isCaughtUp(v, id)) return refuse(`${describeLag(v, id)}: it cannot become the leader now`)
+  return { kind: 'transfer', to: id, message: `transferring leadership to ${nameOf(v.directory, id)}` }
 }
 
 /**
  * Returns a leadership transfer to the best voter in `among`. The last argument names what happens to this
  * replica afterwards, for the message.
  */
-const transferAway = (v: View, among: readonly number[], nextAction: string): Step => {
+const transferAway = (v: ClusterView, among: readonly number[], nextAction: string): MembershipStep => {
   const to = bestLeader(v, among)
   if (v.confState.voters.length === 1)
     return refuse(`${nameOf(v.directory, v.self)} is the only voter, so no other member can become the leader`)
@@ -272,11 +272,11 @@ const transferAway = (v: View, among: readonly number[], nextAction: string): St
           v,
           among.filter((id) => id !== v.self),
         )
-          .map((id) => lagText(v, id))
+          .map((id) => describeLag(v, id))
           .join(', '),
     )
   const then = nextAction === '' ? '' : ` before ${nameOf(v.directory, v.self)} is ${nextAction}`
-  return { kind: 'transfer', to, sentence: `transferring leadership to ${nameOf(v.directory, to)}${then}` }
+  return { kind: 'transfer', to, message: `transferring leadership to ${nameOf(v.directory, to)}${then}` }
 }
 
 /**
@@ -284,23 +284,23 @@ const transferAway = (v: View, among: readonly number[], nextAction: string): St
  * change if it would have no live quorum.
  */
 const change = (
-  v: View,
+  v: ClusterView,
   voters: readonly number[],
   records: readonly Member[],
-  gone: readonly number[],
-  sentence: string,
-): Step => {
+  removedMembers: readonly number[],
+  message: string,
+): MembershipStep => {
   const quorumError = checkQuorum(v, voters)
   if (quorumError !== null) return refuse(quorumError)
   const { confState } = v
   const learners = [...confState.voters, ...confState.learners].filter(
-    (id) => !voters.includes(id) && !gone.includes(id),
+    (id) => !voters.includes(id) && !removedMembers.includes(id),
   )
-  return { kind: 'change', change: changeTo(v, voters, learners, records), sentence }
+  return { kind: 'change', change: confChangeTo(v, voters, learners, records), message }
 }
 
 /** Returns the records of members to be promoted, with their permanent-learner flag cleared. */
-const unflagged = (v: View, ids: readonly number[]): Member[] =>
+const clearLearnerFlags = (v: ClusterView, ids: readonly number[]): Member[] =>
   ids
     .map((id) => memberOf(v, id))
     .filter((m) => m.learner === true)

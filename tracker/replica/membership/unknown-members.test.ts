@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { admission, type Directory } from '../directory/directory.ts'
+import { checkAdmission, type Directory } from '../directory/directory.ts'
 import { MAX_UNKNOWN_MEMBERS, UnknownMembers } from './unknown-members.ts'
 
 const directory: Directory = {
@@ -17,8 +17,8 @@ const conf = { voters: [1, 2], votersOutgoing: [], learners: [], learnersNext: [
 test('a lagging member admits a member that joined later and learns its address', () => {
   const unknownMembers = new UnknownMembers()
   const hello = { from: 3, name: 'r2', address: 'h2:5560' }
-  assert.equal(admission(directory, conf, 7, hello), null)
-  assert.equal(unknownMembers.came(directory, hello), true)
+  assert.equal(checkAdmission(directory, conf, 7, hello), null)
+  assert.equal(unknownMembers.recordConnection(directory, hello), true)
   assert.deepEqual(
     unknownMembers.peers(directory, 1).map((p) => [p.id, p.address.host]),
     [
@@ -26,24 +26,24 @@ test('a lagging member admits a member that joined later and learns its address'
       [3, 'h2'],
     ],
   )
-  assert.equal(unknownMembers.came(directory, hello), false)
+  assert.equal(unknownMembers.recordConnection(directory, hello), false)
   // The latest advertised address replaces the earlier one.
-  assert.equal(unknownMembers.came(directory, { ...hello, address: 'h4:5560' }), true)
+  assert.equal(unknownMembers.recordConnection(directory, { ...hello, address: 'h4:5560' }), true)
   assert.equal(unknownMembers.peers(directory, 1)[1]!.address.host, 'h4')
 })
 
 test('removed members, and unknown members without an address, are rejected', () => {
   assert.equal(
-    admission(directory, conf, 7, { from: 9, name: 'r9', address: 'h9:1' })?.code,
+    checkAdmission(directory, conf, 7, { from: 9, name: 'r9', address: 'h9:1' })?.code,
     'removed member',
   )
-  assert.equal(admission(directory, conf, 7, { from: 3, name: 'r2' })?.code, 'unknown member')
-  assert.equal(new UnknownMembers().came(directory, { from: 3, name: 'r2', address: '' }), false)
+  assert.equal(checkAdmission(directory, conf, 7, { from: 3, name: 'r2' })?.code, 'unknown member')
+  assert.equal(new UnknownMembers().recordConnection(directory, { from: 3, name: 'r2', address: '' }), false)
 })
 
 test('the directory overrides an advertised address, and the number of unknown members is bounded', () => {
   const unknownMembers = new UnknownMembers()
-  unknownMembers.came(directory, { from: 3, name: 'r2', address: 'h2:5560' })
+  unknownMembers.recordConnection(directory, { from: 3, name: 'r2', address: 'h2:5560' })
   const later = {
     ...directory,
     members: [...directory.members, { id: 3, name: 'r2', address: 'elsewhere:1' }],
@@ -53,6 +53,6 @@ test('the directory overrides an advertised address, and the number of unknown m
     ['h1', 'elsewhere'],
   )
   for (let id = 10; id < 10 + 2 * MAX_UNKNOWN_MEMBERS; id++)
-    unknownMembers.came(directory, { from: id, name: `x${id}`, address: `h${id}:1` })
+    unknownMembers.recordConnection(directory, { from: id, name: `x${id}`, address: `h${id}:1` })
   assert.equal(unknownMembers.peers(directory, 1).length, 1 + MAX_UNKNOWN_MEMBERS)
 })

@@ -14,7 +14,7 @@ export class UnknownMembers {
   private readonly known = new Map<number, Peer>()
 
   /** Records an admitted connection. Returns true if the result of `peers` has changed. */
-  came(directory: Directory, hello: Pick<Hello, 'from' | 'name' | 'address'>): boolean {
+  recordConnection(directory: Directory, hello: Pick<Hello, 'from' | 'name' | 'address'>): boolean {
     const { from: id, name } = hello
     if (directory.members.some((m) => m.id === id)) return false
     const address = addressOf(hello.address ?? '')

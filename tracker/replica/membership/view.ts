@@ -9,9 +9,9 @@ import { numbersOf } from '../directory/numbers.ts'
 /**
  * The leader's view of the cluster. On other members, only `self`, `leader` and `directory` are meaningful.
  */
-export type View = {
+export type ClusterView = {
   readonly self: number
-  readonly leads: boolean
+  readonly isLeader: boolean
   /** The leader's ID, or 0 if it is unknown. */
   readonly leader: number
   readonly confState: ConfState
@@ -20,7 +20,7 @@ export type View = {
   /** Replication progress of each member, from `Replica.progress()`. */
   readonly progress: readonly Progress[]
   /** Time since each member's last frame. Members that were never heard from are absent. */
-  readonly heardMsAgo: ReadonlyMap<number, number>
+  readonly msSinceContact: ReadonlyMap<number, number>
   /** A member that is silent for longer is considered dead. Equals the keepalive interval times `missed`. */
   readonly deadAfterMs: number
   /**
@@ -29,13 +29,13 @@ export type View = {
    */
   readonly maxVoters: number
   /** If false, members are promoted only on request, for example by the operator. */
-  readonly promotes: boolean
+  readonly autoPromote: boolean
   /** Members that advertise an address other than the one in the directory. */
   readonly moved?: readonly { readonly id: number; readonly address: string }[]
   /** Requested member numbers (`--id`) by ID. Absent if the cluster version does not support numbers. */
-  readonly wishes?: ReadonlyMap<number, number>
+  readonly desiredNumbers?: ReadonlyMap<number, number>
   /** Returns the host:port of a member's control API, or '' if it is unknown. */
-  readonly controlOf?: (id: number) => string
+  readonly controlAddressOf?: (id: number) => string
 }
 
 /** Returns the fields of a View that come from the member's own state. */
@@ -43,14 +43,14 @@ export const viewFromMember = (
   { replica, peers }: Pick<Served<unknown>, 'replica' | 'peers'>,
   directory: Directory,
   nowMs: number,
-): Pick<View, 'leads' | 'leader' | 'confState' | 'directory' | 'lastIndex' | 'progress' | 'heardMsAgo'> => {
-  const heardMsAgo = new Map<number, number>()
+): Pick<ClusterView, 'isLeader' | 'leader' | 'confState' | 'directory' | 'lastIndex' | 'progress' | 'msSinceContact'> => {
+  const msSinceContact = new Map<number, number>()
   for (const { id } of directory.members) {
     const peerState = peers.of(id)
-    if (peerState !== null) heardMsAgo.set(id, nowMs - peerState.heardMs)
+    if (peerState !== null) msSinceContact.set(id, nowMs - peerState.lastContactMs)
   }
   return {
-    ...{ directory, heardMsAgo, leads: replica.leads, confState: replica.confState },
+    ...{ directory, msSinceContact, isLeader: replica.isLeader, confState: replica.confState },
     ...{ leader: replica.status.leader, lastIndex: replica.status.lastIndex, progress: replica.progress() },
   }
 }
@@ -58,92 +58,92 @@ export const viewFromMember = (
 export const CAUGHT_UP_ENTRIES = 256
 
 /** The result of a membership request or of automatic planning. */
-export type Step =
+export type MembershipStep =
   | {
       readonly kind: 'change'
       readonly change: ConfChange
       /** Message to report once the change is committed. */
-      readonly sentence: string
+      readonly message: string
     }
   /** Leadership must be transferred first. The request must then be repeated on the new leader. */
-  | { readonly kind: 'transfer'; readonly to: number; readonly sentence: string }
+  | { readonly kind: 'transfer'; readonly to: number; readonly message: string }
   /** The requested state already holds. */
-  | { readonly kind: 'done'; readonly sentence: string }
+  | { readonly kind: 'done'; readonly message: string }
   /** The request cannot run now, but a retry may succeed soon. */
-  | { readonly kind: 'wait'; readonly sentence: string }
+  | { readonly kind: 'wait'; readonly message: string }
   /** The request is rejected. If `final` is true, a retry can never succeed. */
-  | { readonly kind: 'refused'; readonly sentence: string; readonly final?: boolean }
+  | { readonly kind: 'refused'; readonly message: string; readonly final?: boolean }
 
-export const refuse = (sentence: string): Step => ({ kind: 'refused', sentence })
-export const rejectPermanently = (sentence: string): Step => ({ kind: 'refused', sentence, final: true })
-export const wait = (sentence: string): Step => ({ kind: 'wait', sentence })
-export const done = (sentence: string): Step => ({ kind: 'done', sentence })
+export const refuse = (message: string): MembershipStep => ({ kind: 'refused', message })
+export const rejectPermanently = (message: string): MembershipStep => ({ kind: 'refused', message, final: true })
+export const wait = (message: string): MembershipStep => ({ kind: 'wait', message })
+export const done = (message: string): MembershipStep => ({ kind: 'done', message })
 
 /**
  * Returns a change that updates a member's address. It changes no role and only carries the new record in its
  * context.
  */
-export const addressChangeStep = (v: View, known: Member, address: string): Step => {
+export const addressChangeStep = (v: ClusterView, known: Member, address: string): MembershipStep => {
   const type = isVoter(v, known.id) ? 'add-voter' : 'add-learner'
   const context = encodeContext([{ ...known, address }])
   return {
     kind: 'change',
     change: { steps: [{ type, id: known.id }], transition: 'auto', context },
-    sentence: `${known.name} moved to ${address} (was ${known.address || 'unknown'})`,
+    message: `${known.name} moved to ${address} (was ${known.address || 'unknown'})`,
   }
 }
 
-export const joint = (c: ConfState): boolean => c.votersOutgoing.length > 0
+export const isJoint = (c: ConfState): boolean => c.votersOutgoing.length > 0
 
-export const isVoter = (v: View, id: number): boolean => v.confState.voters.includes(id)
-export const isLearner = (v: View, id: number): boolean => v.confState.learners.includes(id)
+export const isVoter = (v: ClusterView, id: number): boolean => v.confState.voters.includes(id)
+export const isLearner = (v: ClusterView, id: number): boolean => v.confState.learners.includes(id)
 
 /** Returns true if the member is this one or was heard within `deadAfterMs`. */
-export const alive = (v: View, id: number): boolean =>
-  id === v.self || (v.heardMsAgo.get(id) ?? Number.POSITIVE_INFINITY) <= v.deadAfterMs
+export const isAlive = (v: ClusterView, id: number): boolean =>
+  id === v.self || (v.msSinceContact.get(id) ?? Number.POSITIVE_INFINITY) <= v.deadAfterMs
 
 /** Returns the number of entries that a member lacks, or null if that is not known yet. */
-const lagOf = (v: View, id: number): number | null => {
+const lagOf = (v: ClusterView, id: number): number | null => {
   if (id === v.self) return 0
   const p = v.progress.find((x) => x.id === id)
   return p === undefined || p.match === 0 ? null : Math.max(0, v.lastIndex - p.match)
 }
 
-export const caughtUp = (v: View, id: number): boolean =>
-  alive(v, id) && (lagOf(v, id) ?? Number.POSITIVE_INFINITY) <= CAUGHT_UP_ENTRIES
+export const isCaughtUp = (v: ClusterView, id: number): boolean =>
+  isAlive(v, id) && (lagOf(v, id) ?? Number.POSITIVE_INFINITY) <= CAUGHT_UP_ENTRIES
 
 /** Describes a member's replication state for a message. */
-export const lagText = (v: View, id: number): string => {
-  if (!alive(v, id)) return `${nameOf(v.directory, id)} is not responding (${silenceText(v, id)})`
+export const describeLag = (v: ClusterView, id: number): string => {
+  if (!isAlive(v, id)) return `${nameOf(v.directory, id)} is not responding (${describeSilence(v, id)})`
   const lag = lagOf(v, id)
   return `${nameOf(v.directory, id)} ${lag === null ? 'is still receiving the initial state' : `is ${lag} ${lag === 1 ? 'entry' : 'entries'} behind`}`
 }
 
-export const silenceText = (v: View, id: number): string => {
-  const ms = v.heardMsAgo.get(id)
+export const describeSilence = (v: ClusterView, id: number): string => {
+  const ms = v.msSinceContact.get(id)
   return ms === undefined ? 'no contact since this leader was elected' : `silent for ${seconds(ms)}`
 }
 
 export const seconds = (ms: number): string =>
   ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms / 1000)} s`
 
-export const names = (v: View, ids: readonly number[]): string =>
+export const names = (v: ClusterView, ids: readonly number[]): string =>
   ids.map((id) => nameOf(v.directory, id)).join(', ')
 
-export const byName = (v: View, ids: readonly number[]): number[] =>
+export const byName = (v: ClusterView, ids: readonly number[]): number[] =>
   [...ids].sort((a, b) => {
     const [x, y] = [nameOf(v.directory, a), nameOf(v.directory, b)]
     return x < y ? -1 : x > y ? 1 : a - b
   })
 
-export const memberOf = (v: View, id: number): Member =>
+export const memberOf = (v: ClusterView, id: number): Member =>
   v.directory.members.find((m) => m.id === id) ?? { id, name: '', address: '' }
 
 /**
  * Resolves a name, member number or full ID to a member ID. Returns an error message if there is no unique
  * match.
  */
-export const find = (v: View, text: string): number | string => {
+export const find = (v: ClusterView, text: string): number | string => {
   const named = v.directory.members.filter((m) => m.name === text)
   if (named.length === 1) return named[0]!.id
   if (named.length > 1)
@@ -152,8 +152,8 @@ export const find = (v: View, text: string): number | string => {
   if (numbered !== undefined) return numbered.id
   const byNumber = [...numbersOf(v.directory.members)].filter(([, number]) => String(number) === text)
   if (byNumber.length === 1) return byNumber[0]![0]
-  const gone = v.directory.removed.find((m) => m.name === text || String(m.id) === text)
-  if (gone !== undefined) return `${text} was already removed`
+  const removedMembers = v.directory.removed.find((m) => m.name === text || String(m.id) === text)
+  if (removedMembers !== undefined) return `${text} was already removed`
   return `there is no member ${text}; members are ${names(
     v,
     byName(
@@ -166,12 +166,12 @@ export const find = (v: View, text: string): number | string => {
 export const majority = (voters: number): number => Math.floor(voters / 2) + 1
 
 /** Returns the explanation of why an even number of voters is not allowed. */
-export const evenText = (voters: number): string =>
+export const evenVotersMessage = (voters: number): string =>
   `${voters} voters tolerate no more failures than ${voters - 1}, so the number of voters must be odd`
 
 /** Returns an error message if these voters have no live quorum, otherwise null. */
-export const checkQuorum = (v: View, voters: readonly number[]): string | null => {
-  const dead = voters.filter((id) => !alive(v, id))
+export const checkQuorum = (v: ClusterView, voters: readonly number[]): string | null => {
+  const dead = voters.filter((id) => !isAlive(v, id))
   const live = voters.length - dead.length
   const need = majority(voters.length)
   if (live >= need) return null
@@ -186,8 +186,8 @@ export const checkQuorum = (v: View, voters: readonly number[]): string | null =
  * explicitly, by a leader that remains a voter (see plan.ts). An outgoing leader could crash as the only
  * member that knows it has ended, holding entries that block the election of the remaining voters.
  */
-export const changeTo = (
-  v: View,
+export const confChangeTo = (
+  v: ClusterView,
   voters: readonly number[],
   learners: readonly number[],
   records: readonly Member[] = [],
@@ -205,16 +205,16 @@ export const changeTo = (
  * Returns the live, caught-up voter in `among` with the highest ID, excluding this member. Returns null if
  * there is none.
  */
-export const bestLeader = (v: View, among: readonly number[]): number | null =>
-  among.filter((id) => id !== v.self && isVoter(v, id) && caughtUp(v, id)).sort((a, b) => b - a)[0] ?? null
+export const bestLeader = (v: ClusterView, among: readonly number[]): number | null =>
+  among.filter((id) => id !== v.self && isVoter(v, id) && isCaughtUp(v, id)).sort((a, b) => b - a)[0] ?? null
 
 /** Returns the learners that are eligible for automatic promotion, sorted by name. */
-export const promotable = (v: View): number[] =>
+export const promotable = (v: ClusterView): number[] =>
   byName(
     v,
     v.confState.learners.filter((id) => {
       const m = memberOf(v, id)
       const hasSameName = v.directory.members.some((o) => o.id !== id && o.name === m.name && m.name !== '')
-      return m.learner !== true && !hasSameName && caughtUp(v, id)
+      return m.learner !== true && !hasSameName && isCaughtUp(v, id)
     }),
   )

@@ -17,7 +17,7 @@ import { WRITING } from './replica.ts'
 test('a single replica becomes leader, commits and applies in order', async () => {
   const w = await startReplica(await openLog(memoryDisk(), OPTIONS))
   await settle(w)
-  assert.ok(w.replica.leads)
+  assert.ok(w.replica.isLeader)
   assert.deepEqual(w.numbers.events, ['leading'])
   w.numbers.queue = [3, 4, 5]
   await settle(w)
@@ -33,9 +33,9 @@ test('an entry is not applied before it is on disk', async () => {
   let release = (): void => {}
   disk.delay = () => new Promise((resolve) => (release = resolve))
   w.numbers.queue = [7]
-  assert.equal(w.replica.turn(0), WRITING)
+  assert.equal(w.replica.runOnce(0), WRITING)
   assert.equal(w.counter.sum, 0)
-  assert.throws(() => w.replica.turn(0), /finish/)
+  assert.throws(() => w.replica.runOnce(0), /finish/)
   disk.delay = null
   release()
   await w.replica.writing
@@ -50,11 +50,11 @@ test('committed entries are applied while the next write is in progress', async 
   const w = await startReplica(await openLog(disk, OPTIONS))
   await settle(w)
   w.numbers.queue = [1, 2]
-  assert.equal(w.replica.turn(0), WRITING)
+  assert.equal(w.replica.runOnce(0), WRITING)
   await w.replica.writing
   w.replica.finish(0)
   disk.delay = () => new Promise(() => {})
-  assert.equal(w.replica.turn(0), WRITING)
+  assert.equal(w.replica.runOnce(0), WRITING)
   assert.equal(w.counter.sum, 1)
 })
 
@@ -75,7 +75,7 @@ test('after a crash at any step, a prefix that includes all applied entries is r
       const w = await startReplica(await openLog(disk, OPTIONS), { snapshotLogBytes: 200 })
       w.numbers.queue = [1, 10, 100, 1000, 10_000]
       for (let step = 0; step < stop; step++) {
-        const what = w.replica.turn(0)
+        const what = w.replica.runOnce(0)
         if (what !== WRITING) continue
         if (++step === stop) break
         await w.replica.writing
@@ -83,7 +83,7 @@ test('after a crash at any step, a prefix that includes all applied entries is r
         w.replica.finish(0)
       }
       const applied = w.counter.sum
-      const again = await startReplica(await openLog(disk.crash({ kept: () => kept }), OPTIONS))
+      const again = await startReplica(await openLog(disk.crash({ survives: () => kept }), OPTIONS))
       await settle(again)
       // The sum must be that of a prefix: 0, 1, 11, 111, ...
       assert.match(String(again.counter.sum), /^(0|1+)$/)
@@ -104,7 +104,7 @@ test('a long log is compacted into a snapshot under load, and a restart resumes 
     await settle(w)
     await w.replica.snapshots.running
   }
-  assert.ok(w.replica.snapshots.taken > 1)
+  assert.ok(w.replica.snapshots.takenCount > 1)
   assert.ok(log.bytes < 4500, `${log.bytes} bytes of log`)
   assert.ok(log.firstIndex > 100)
   const again = await startReplica(await openLog(disk.crash(), OPTIONS))
@@ -134,12 +134,12 @@ test('a failed write blocks the loop at that Ready until the log recovers', asyn
   await settle(w)
   w.numbers.queue = [1, 2]
   disk.fault = 'full'
-  assert.equal(w.replica.turn(0), WRITING)
+  assert.equal(w.replica.runOnce(0), WRITING)
   await assert.rejects(w.replica.writing, LogWriteFailed)
-  await assert.rejects(log.heal(), LogWriteFailed)
+  await assert.rejects(log.recover(), LogWriteFailed)
   assert.equal(w.counter.sum, 0)
   disk.fault = 'none'
-  await log.heal()
+  await log.recover()
   w.replica.finish(0)
   await settle(w)
   assert.equal(w.counter.sum, 3)
@@ -165,7 +165,7 @@ test('a panic in the core is thrown before anything of that Ready is written or 
   const before = disk.writes
   w.numbers.queue = [1]
   panics = true
-  assert.throws(() => w.replica.turn(0), RaftPanic)
+  assert.throws(() => w.replica.runOnce(0), RaftPanic)
   assert.deepEqual([disk.writes, w.counter.sum, sent.length], [before, 0, 0])
 })
 
@@ -187,10 +187,10 @@ test('ticks follow the clock and are not made up after a stall', async () => {
   await settle(w)
   w.now = 250
   await settle(w)
-  assert.equal(w.replica.due(w.now), 300)
+  assert.equal(w.replica.nextDueMs(w.now), 300)
   w.now = 100_000
   await settle(w)
-  assert.ok(w.replica.leads)
+  assert.ok(w.replica.isLeader)
 })
 
 test('on a real disk, the state survives repeated restarts', async () => {

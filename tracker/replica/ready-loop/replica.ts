@@ -23,10 +23,10 @@ import type {
 } from '@skep/raft'
 import { ENTRY_NORMAL } from '@skep/raft'
 import { type Outcome, Proposals } from '../batches/proposals.ts'
-import type { Source } from '../batches/source.ts'
+import type { EntrySource } from '../batches/source.ts'
 import { newestEntries } from '../log/initialize.ts'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
-import type { Machine } from './state-machine.ts'
+import type { StateMachine } from './state-machine.ts'
 import { restoreSnapshot, Snapshots } from './snapshots.ts'
 import type { Transport } from '../transport/frames/types.ts'
 
@@ -42,15 +42,15 @@ export type ReplicaOptions = {
   readonly group: number
   readonly id: number
   readonly log: LogStore
-  readonly machine: Machine
-  readonly source: Source
+  readonly machine: StateMachine
+  readonly source: EntrySource
   readonly transport: Transport
   /** Duration of a tick. The election timeout and heartbeat interval below are in ticks. */
   readonly tickMs: number
   readonly electionTicks: number
   readonly heartbeatTicks: number
   /** True for `--fsync interval`: batches that only append entries are not synced. */
-  readonly loose: boolean
+  readonly allowUnsyncedWrites: boolean
   readonly snapshotLogBytes: number
 }
 
@@ -88,7 +88,7 @@ export class Replica {
    * True if this replica is the leader and has applied an entry of its own term, so that its state is current
    * and it may propose.
    */
-  leads = false
+  isLeader = false
   /** The snapshot being installed, or null. The state machine must not be read meanwhile. */
   installing: SnapshotRecord | null = null
   /** The write in progress after `turn` returned `WRITING`. Rejects with LogWriteFailed. */
@@ -96,7 +96,7 @@ export class Replica {
   cycles = 0
   writes = 0
   appliedEntries = 0
-  dropped = 0
+  droppedProposals = 0
 
   /** The log must be open and the state machine restored with `restoreSnapshot`. */
   constructor(options: ReplicaOptions, nowMs: number) {
@@ -126,7 +126,7 @@ export class Replica {
   }
 
   /** True if this replica is the only voter. */
-  get alone(): boolean {
+  get isSoleVoter(): boolean {
     const { voters, votersOutgoing } = this.confState
     return voters.length === 1 && voters[0] === this.o.id && votersOutgoing.length === 0
   }
@@ -152,16 +152,16 @@ export class Replica {
 
   /** Proposes a standalone entry. Resolves when its outcome is known or `proposals.abandon` is called. */
   propose(data: Uint8Array): Promise<Outcome> {
-    return this.single(false, () => this.o.core.propose(this.handle, data))
+    return this.proposeStandalone(false, () => this.o.core.propose(this.handle, data))
   }
 
   proposeConfChange(change: ConfChange): Promise<Outcome> {
-    return this.single(true, () => this.o.core.proposeConfChange(this.handle, change))
+    return this.proposeStandalone(true, () => this.o.core.proposeConfChange(this.handle, change))
   }
 
-  private single(change: boolean, propose: () => Result): Promise<Outcome> {
-    if (!this.leads || !propose().ok) return Promise.resolve('refused')
-    return new Promise((done) => this.proposals.took(this.status.term, change, done))
+  private proposeStandalone(change: boolean, propose: () => Result): Promise<Outcome> {
+    if (!this.isLeader || !propose().ok) return Promise.resolve('refused')
+    return new Promise((done) => this.proposals.recordAccepted(this.status.term, change, done))
   }
 
   progress(): Progress[] {
@@ -177,25 +177,25 @@ export class Replica {
   }
 
   /** Returns the time at which `turn` next has work, unless input arrives first. */
-  due(nowMs: number): number {
+  nextDueMs(nowMs: number): number {
     const tick = this.lastTickMs + this.o.tickMs
-    return this.leads ? Math.min(tick, this.o.source.due(nowMs)) : tick
+    return this.isLeader ? Math.min(tick, this.o.source.nextDueMs(nowMs)) : tick
   }
 
   /**
    * Runs one iteration. IDLE means that there is no work until `due`, a message or a new change. Throws
    * RaftPanic.
    */
-  turn(nowMs: number): typeof IDLE | typeof DONE | typeof WRITING {
+  runOnce(nowMs: number): typeof IDLE | typeof DONE | typeof WRITING {
     if (this.writeInProgress) throw new Error('a log write is in progress: call `finish` first')
     this.tick(nowMs)
-    if (this.leads && this.o.source.due(nowMs) <= nowMs) this.proposeFromSource(nowMs)
+    if (this.isLeader && this.o.source.nextDueMs(nowMs) <= nowMs) this.proposeFromSource(nowMs)
     const ready = this.o.core.ready(this.handle)
     if (ready === null) return IDLE
     this.cycles++
     for (const m of ready.messages) if (m.early) this.o.transport.send(this.o.group, m.to, m.data)
     if (ready.hardState !== null) this.hardState = ready.hardState
-    this.proposals.place(ready.entries)
+    this.proposals.assignIndexes(ready.entries)
     const writes = this.write(ready)
     for (const m of ready.messages)
       if (!m.early) this.afterWrite.push({ to: m.to, data: writes ? Uint8Array.from(m.data) : m.data })
@@ -226,8 +226,8 @@ export class Replica {
     const data = this.o.source.next(nowMs)
     if (data === null) return
     const { ok } = this.o.core.propose(this.handle, data)
-    if (ok) this.proposals.took(this.status.term, false, null)
-    else this.dropped++
+    if (ok) this.proposals.recordAccepted(this.status.term, false, null)
+    else this.droppedProposals++
     this.o.source.proposed(ok)
   }
 
@@ -237,7 +237,7 @@ export class Replica {
     const old = this.o.log.hardState
     const voted = hardState !== null && (hardState.term !== old?.term || hardState.vote !== old.vote)
     const snapshot = ready.snapshot === null ? null : this.receivedAt(ready.snapshot.index)
-    const sync = !this.o.loose || voted || snapshot !== null
+    const sync = !this.o.allowUnsyncedWrites || voted || snapshot !== null
     this.writing = this.o.log.append({ hardState: this.hardState, entries, snapshot, sync })
     if (snapshot !== null) this.writing = this.writing.then(() => this.resume())
     this.writeInProgress = true
@@ -282,7 +282,7 @@ export class Replica {
       } else if (e.data.byteLength > 0) this.o.machine.apply(e.index, e.term, e.data)
       this.applied = e.index
       this.appliedTerm = e.term
-      this.proposals.settle(e.index, e.term)
+      this.proposals.resolveApplied(e.index, e.term)
     }
     this.appliedEntries += entries.length
     this.o.machine.applied(this.applied)
@@ -295,22 +295,22 @@ export class Replica {
 
   private advance(nowMs: number): void {
     this.o.core.advance(this.handle)
-    this.look(nowMs)
+    this.refreshStatus(nowMs)
     const { snapshots, applied, confState } = this
     // If a follower needs compacted entries and the snapshot is too old for it, take a new one.
     if (this.status.snapshotWanted) void snapshots.take(applied, confState).catch(() => {})
-    else snapshots.consider(nowMs, applied, confState)
+    else snapshots.takeIfDue(nowMs, applied, confState)
   }
 
   /** What the core says of itself now: after each step and each Ready. */
-  look(nowMs: number): void {
+  refreshStatus(nowMs: number): void {
     const status = this.o.core.status(this.handle)
     const leads = status.role === 'leader' && this.appliedTerm === status.term
-    const changed = leads !== this.leads || (leads && status.term !== this.status.term)
+    const changed = leads !== this.isLeader || (leads && status.term !== this.status.term)
     this.status = status
     if (!changed) return
-    if (this.leads) this.o.source.lost()
-    this.leads = leads
+    if (this.isLeader) this.o.source.lost()
+    this.isLeader = leads
     if (leads) this.o.source.leading(nowMs)
   }
 }

@@ -3,14 +3,14 @@
 
 import type { ConfState, Core } from '@skep/raft'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
-import type { Machine } from './state-machine.ts'
+import type { StateMachine } from './state-machine.ts'
 
 /**
  * Number of entries kept before the snapshot index, so that a slightly lagging follower needs no snapshot.
  */
 const KEEP_ENTRIES = 256
 /** Maximum size of those entries, as a fraction of the log's size limit. */
-const KEEP_SHARE = 0.25
+const KEEP_FRACTION = 0.25
 /** Delay before retrying a failed snapshot. */
 const RETRY_MS = 10_000
 /** Maximum log size while a snapshot is pinned, as a multiple of the normal limit. */
@@ -20,7 +20,7 @@ export type SnapshotsOptions = {
   readonly core: Core
   readonly handle: number
   readonly log: LogStore
-  readonly machine: Machine
+  readonly machine: StateMachine
   /** Log size at which a snapshot is taken. */
   readonly logBytes: number
 }
@@ -31,7 +31,7 @@ export class Snapshots {
   private readonly pins = new Set<{ readonly index: number }>()
   /** The snapshot in progress, or null. Resolves on success and on failure. */
   running: Promise<void> | null = null
-  taken = 0
+  takenCount = 0
   lastError: Error | null = null
 
   constructor(options: SnapshotsOptions) {
@@ -39,12 +39,12 @@ export class Snapshots {
   }
 
   /** Starts a snapshot if the log is too large. Called after entries are applied. */
-  consider(nowMs: number, applied: number, confState: ConfState): void {
+  takeIfDue(nowMs: number, applied: number, confState: ConfState): void {
     const { log } = this.o
     if (this.running !== null || log.bytes < this.o.logBytes || nowMs < this.notBeforeMs) return
-    if (this.pins.size > 0 && !this.overfull) return
+    if (this.pins.size > 0 && !this.exceedsLogLimit) return
     // The state machine still needs old entries, so compaction would gain nothing.
-    if (this.keeps <= applied) return
+    if (this.oldestNeededIndex <= applied) return
     if (applied <= (log.snapshot?.index ?? 0)) return
     void this.take(applied, confState).catch(() => {
       this.notBeforeMs = nowMs + RETRY_MS
@@ -62,11 +62,11 @@ export class Snapshots {
     return () => void this.pins.delete(pin)
   }
 
-  private get keeps(): number {
-    return this.o.machine.keeps ?? Number.POSITIVE_INFINITY
+  private get oldestNeededIndex(): number {
+    return this.o.machine.oldestNeededIndex ?? Number.POSITIVE_INFINITY
   }
 
-  private get overfull(): boolean {
+  private get exceedsLogLimit(): boolean {
     return this.o.log.bytes >= PINNED_LOGS * this.o.logBytes
   }
 
@@ -82,7 +82,7 @@ export class Snapshots {
       () => {
         this.running = null
         this.lastError = null
-        this.taken++
+        this.takenCount++
       },
       (error: Error) => {
         this.running = null
@@ -112,8 +112,8 @@ export class Snapshots {
     }
     const created = core.createSnapshot(handle, index, confState, Buffer.from(JSON.stringify(record)))
     if (!created.ok && created.code !== 'snapshot-out-of-date') throw new Error(created.message)
-    const pinned = this.overfull ? [] : [...this.pins].map((pin) => pin.index)
-    const upTo = Math.min(index, this.keepFrom(index), this.keeps - 1, ...pinned)
+    const pinned = this.exceedsLogLimit ? [] : [...this.pins].map((pin) => pin.index)
+    const upTo = Math.min(index, this.keepFrom(index), this.oldestNeededIndex - 1, ...pinned)
     const compacted = core.compact(handle, upTo)
     if (compacted.ok) await log.compactTo(upTo)
   }
@@ -122,12 +122,12 @@ export class Snapshots {
     const { log } = this.o
     const entries = Math.max(1, log.lastIndex - log.firstIndex + 1)
     const average = Math.max(1, log.bytes / entries)
-    return index - Math.min(KEEP_ENTRIES, Math.floor((this.o.logBytes * KEEP_SHARE) / average))
+    return index - Math.min(KEEP_ENTRIES, Math.floor((this.o.logBytes * KEEP_FRACTION) / average))
   }
 }
 
 /** Restores the state machine from the log's snapshot. The loop applies the later entries. */
-export const restoreSnapshot = async (log: LogStore, machine: Machine): Promise<void> => {
+export const restoreSnapshot = async (log: LogStore, machine: StateMachine): Promise<void> => {
   // A snapshot without chunks is the empty state of a new cluster.
   if (log.snapshot !== null && log.snapshot.chunks > 0) await machine.restore(log.readSnapshot(log.snapshot))
 }

@@ -1,7 +1,7 @@
 // The interface of the replicated state machine. It keeps replica/ independent of swarms.
 
 /** A replicated state machine. It receives each committed normal entry once, in log order. */
-export interface Machine {
+export interface StateMachine {
   /**
    * Applies one entry. Must be deterministic and must not throw for a committed entry. `data` is valid only
    * during the call.
@@ -18,7 +18,7 @@ export interface Machine {
    * Index of the oldest entry that `apply` may read back from the log, which must not be compacted. Infinity
    * if there is none.
    */
-  readonly keeps?: number
+  readonly oldestNeededIndex?: number
   /** Replaces the state from a snapshot's chunks. Throws a descriptive error if a chunk is invalid. */
   restore(chunks: AsyncIterable<Uint8Array>): Promise<void>
 }

@@ -22,7 +22,7 @@ import { decodeIdentity, nextBootstrapStep } from '../membership/bootstrap/decid
 import { directoryOf } from '../directory/directory.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
-import { checkExport, ExportDamaged, exportOf, readFilePieces, restoreExport, saveExport } from './export.ts'
+import { checkExport, BackupDamaged, encodeBackup, readFilePieces, restoreBackup, writeBackup } from './export.ts'
 
 const FROM = '0123456789abcdef0123456789abcdef'
 const TO = 'fedcba9876543210fedcba9876543210'
@@ -43,7 +43,7 @@ const newMachine = (): { store: Store; machine: MembersMachine; swarm: SwarmMach
   const store = new Store(allocate(LIMITS, true))
   const swarm = new SwarmMachine(
     store,
-    { part: () => {}, batch: () => {} },
+    { onPart: () => {}, onBatch: () => {} },
     () => {},
     () => null,
   )
@@ -76,7 +76,7 @@ const exporting = async (): Promise<{ log: LogStore; store: Store }> => {
 
 const { idKey: _key, ...PUBLIC } = BOOTSTRAP
 const pieces = (log: LogStore): AsyncIterable<Uint8Array> =>
-  exportOf(log, log.snapshot!, FROM, PUBLIC, withoutKeys)
+  encodeBackup(log, log.snapshot!, FROM, PUBLIC, withoutKeys)
 
 const all = async (from: AsyncIterable<Uint8Array>): Promise<Buffer> => {
   const out: Uint8Array[] = []
@@ -93,17 +93,17 @@ const NEW_HASH_KEY = [11, 12, 13, 14]
 
 const restoring = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise<LogStore> => {
   const log = await openLog(disk, OPTIONS)
-  await restoreExport({
+  await restoreBackup({
     log,
     pieces: () => cut(file),
     name: 'r0',
     address: 'r0.example:5560',
     clusterId: TO,
     memberId: 77,
-    birth: (birth) => ({ ...(birth as BootstrapRecord), clusterId: TO, idKey: NEW_KEY }),
-    renew: (chunks) =>
+    birth: (bootstrapRecord) => ({ ...(bootstrapRecord as BootstrapRecord), clusterId: TO, idKey: NEW_KEY }),
+    convertChunks: (chunks) =>
       reidentifySnapshot(rehashSnapshot(chunks, { level: 2, seed: 5, key: NEW_HASH_KEY }), TO, NEW_KEY),
-    level: 2,
+    clusterVersion: 2,
   })
   return log
 }
@@ -132,7 +132,7 @@ test('a restored backup starts a new cluster with the same peers, a new ID and n
     [[77, 'r0', 'r0.example:5560']],
   )
   assert.equal(fresh.store.control[C_COUNTERS], 300)
-  assert.equal(fresh.store.level, 2)
+  assert.equal(fresh.store.clusterVersion, 2)
   assert.deepEqual([...fresh.store.control.subarray(C_HASH_KEY, C_HASH_KEY + 4)], NEW_HASH_KEY)
   assert.equal(fresh.store.peerCount, store.peerCount)
   assert.equal(fresh.store.torrentCount, store.torrentCount)
@@ -157,7 +157,7 @@ test('bit flips, truncation and trailing bytes are detected before anything is w
     const short = i % 3 === 1 ? bad.subarray(0, random.below(bad.length)) : bad
     const long = i % 3 === 2 ? Buffer.concat([short, random.bytes(1 + random.below(9))]) : short
     const disk = memoryDisk()
-    await assert.rejects(restoring(long, disk), ExportDamaged)
+    await assert.rejects(restoring(long, disk), BackupDamaged)
     const log = await openLog(disk.crash(), OPTIONS)
     assert.deepEqual([log.identity, log.snapshot], [null, null])
   }
@@ -180,16 +180,16 @@ test('an interrupted restore prevents startup and can be repeated', async () => 
   const file = await all(pieces((await exporting()).log))
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
-  const stop = restoreExport({
+  const stop = restoreBackup({
     log,
     pieces: () => cut(file),
     name: 'r0',
     address: '',
     clusterId: TO,
     memberId: 77,
-    birth: (birth) => birth,
-    level: 1,
-    renew: () => {
+    birth: (bootstrapRecord) => bootstrapRecord,
+    clusterVersion: 1,
+    convertChunks: () => {
       throw new Error('power cut')
     },
   })
@@ -202,7 +202,7 @@ test('an interrupted restore prevents startup and can be repeated', async () => 
     initialMembers: [],
     joinOnly: false,
     level: 1,
-    answers: new Map(),
+    probeResults: new Map(),
   })
   assert.equal(step.kind, 'refuse')
   assert.match('reason' in step ? step.reason : '', /restore` again, or delete/)
@@ -215,7 +215,7 @@ test('a backup file is written atomically', async () => {
   try {
     const { log } = await exporting()
     const path = join(dir, 'table.skep')
-    const bytes = await saveExport(path, pieces(log))
+    const bytes = await writeBackup(path, pieces(log))
     assert.equal((await readFile(path)).length, bytes)
     assert.equal((await checkExport(readFilePieces(path))).index, 3)
     const broken = async function* (): AsyncGenerator<Uint8Array> {
@@ -223,7 +223,7 @@ test('a backup file is written atomically', async () => {
       throw new Error('the disk is full')
     }
     await writeFile(join(dir, 'other'), '')
-    await assert.rejects(saveExport(join(dir, 'half.skep'), broken()), /full/)
+    await assert.rejects(writeBackup(join(dir, 'half.skep'), broken()), /full/)
     assert.deepEqual((await readdir(dir)).sort(), ['other', 'table.skep'])
   } finally {
     await rm(dir, { recursive: true, force: true })

@@ -21,7 +21,7 @@ const SHA_BYTES = 32
 const MAX_HEADER_BYTES = 1024 * 1024
 const SYNC_EVERY_BYTES = 4 * 1024 * 1024
 
-export type ExportHeader = {
+export type BackupHeader = {
   /** The source cluster. `index` and `term` identify the snapshot's last entry. */
   readonly clusterId: string
   readonly index: number
@@ -32,8 +32,8 @@ export type ExportHeader = {
   readonly birth: unknown
 }
 
-export class ExportDamaged extends Error {
-  override readonly name = 'ExportDamaged'
+export class BackupDamaged extends Error {
+  override readonly name = 'BackupDamaged'
   constructor(what: string) {
     super(`invalid backup file: ${what}. Nothing was changed; use another copy of the file.`)
   }
@@ -43,15 +43,15 @@ export class ExportDamaged extends Error {
  * Yields the backup file in pieces. The bootstrap record must already be free of keys, and `strip` removes
  * them from a chunk. The snapshot must stay pinned (`Snapshots.pin`) until the last piece.
  */
-export async function* exportOf(
+export async function* encodeBackup(
   log: Pick<LogStore, 'readSnapshot'>,
   record: SnapshotRecord,
   clusterId: string,
-  birth: unknown,
+  bootstrapRecord: unknown,
   strip: (chunk: Uint8Array) => Uint8Array,
 ): AsyncGenerator<Uint8Array> {
   const { index, term, bytes } = record
-  yield* sealedExport({ clusterId, index, term, bytes, birth }, strippedChunks(log, record, strip))
+  yield* backupWithChecksum({ clusterId, index, term, bytes, birth: bootstrapRecord }, strippedChunks(log, record, strip))
 }
 
 async function* strippedChunks(
@@ -68,8 +68,8 @@ async function* strippedChunks(
   }
 }
 
-async function* sealedExport(
-  head: ExportHeader,
+async function* backupWithChecksum(
+  head: BackupHeader,
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
   const sha = createHash('sha256')
@@ -91,7 +91,7 @@ const word = (n: number): Buffer => {
 }
 
 /** Writes the pieces to `path` atomically and durably. Returns the file's size. */
-export const saveExport = async (path: string, pieces: AsyncIterable<Uint8Array>): Promise<number> => {
+export const writeBackup = async (path: string, pieces: AsyncIterable<Uint8Array>): Promise<number> => {
   const part = `${path}.part`
   const file = await open(part, 'w', 0o600)
   let bytes = 0
@@ -119,26 +119,26 @@ export const saveExport = async (path: string, pieces: AsyncIterable<Uint8Array>
 }
 
 /** Verifies a whole backup file and returns its header. Throws ExportDamaged if it is corrupt. */
-export const checkExport = async (pieces: AsyncIterable<Uint8Array>): Promise<ExportHeader> => {
-  let header: ExportHeader | null = null
+export const checkExport = async (pieces: AsyncIterable<Uint8Array>): Promise<BackupHeader> => {
+  let header: BackupHeader | null = null
   for await (const item of itemsOf(pieces)) if (!(item instanceof Uint8Array)) header = item
-  if (header === null) throw new ExportDamaged('the file is empty')
+  if (header === null) throw new BackupDamaged('the file is empty')
   return header
 }
 
 /** Yields the header, then the chunks. The checksum is verified only after the last chunk. */
-async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<ExportHeader | Uint8Array> {
+async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<BackupHeader | Uint8Array> {
   const sha = createHash('sha256')
   const source = pieces[Symbol.asyncIterator]()
-  let held: Buffer = Buffer.alloc(0)
+  let buffered: Buffer = Buffer.alloc(0)
   const take = async (bytes: number, what: string): Promise<Buffer> => {
-    while (held.length < bytes) {
+    while (buffered.length < bytes) {
       const next = await source.next()
-      if (next.done === true) throw new ExportDamaged(`the file is truncated in ${what}`)
-      held = held.length === 0 ? Buffer.from(next.value) : Buffer.concat([held, next.value])
+      if (next.done === true) throw new BackupDamaged(`the file is truncated in ${what}`)
+      buffered = buffered.length === 0 ? Buffer.from(next.value) : Buffer.concat([buffered, next.value])
     }
-    const taken = held.subarray(0, bytes)
-    held = held.subarray(bytes)
+    const taken = buffered.subarray(0, bytes)
+    buffered = buffered.subarray(bytes)
     return taken
   }
   const takeHashed = async (bytes: number, what: string): Promise<Buffer> => {
@@ -147,35 +147,35 @@ async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Expor
     return taken
   }
   const head = await takeHashed(MAGIC.length + 8, 'its signature')
-  if (!head.subarray(0, MAGIC.length).equals(MAGIC)) throw new ExportDamaged('the file does not start with the backup signature')
+  if (!head.subarray(0, MAGIC.length).equals(MAGIC)) throw new BackupDamaged('the file does not start with the backup signature')
   const version = head.readUInt32LE(MAGIC.length)
-  if (version !== VERSION) throw new ExportDamaged(`the file has format version ${version}, but this release reads version ${VERSION}`)
+  if (version !== VERSION) throw new BackupDamaged(`the file has format version ${version}, but this release reads version ${VERSION}`)
   const length = head.readUInt32LE(MAGIC.length + 4)
-  if (length > MAX_HEADER_BYTES) throw new ExportDamaged(`the header length of ${length} bytes exceeds the maximum of ${MAX_HEADER_BYTES} bytes`)
+  if (length > MAX_HEADER_BYTES) throw new BackupDamaged(`the header length of ${length} bytes exceeds the maximum of ${MAX_HEADER_BYTES} bytes`)
   const header = parseHeader(await takeHashed(length, 'its header'))
   yield header
   for (let chunk = 0; ; chunk++) {
     const bytes = (await takeHashed(4, `chunk ${chunk}`)).readUInt32LE()
     if (bytes === 0) break
-    if (bytes > CHUNK_LIMIT_BYTES) throw new ExportDamaged(`chunk ${chunk} has an invalid length of ${bytes} bytes`)
+    if (bytes > CHUNK_LIMIT_BYTES) throw new BackupDamaged(`chunk ${chunk} has an invalid length of ${bytes} bytes`)
     yield await takeHashed(bytes, `chunk ${chunk}`)
   }
   const expected = await take(SHA_BYTES, 'its checksum')
-  if (!sha.digest().equals(expected)) throw new ExportDamaged('the checksum does not match')
-  if (held.length > 0 || (await source.next()).done !== true)
-    throw new ExportDamaged('the file has extra data after its checksum')
+  if (!sha.digest().equals(expected)) throw new BackupDamaged('the checksum does not match')
+  if (buffered.length > 0 || (await source.next()).done !== true)
+    throw new BackupDamaged('the file has extra data after its checksum')
 }
 
-const parseHeader = (bytes: Buffer): ExportHeader => {
+const parseHeader = (bytes: Buffer): BackupHeader => {
   try {
-    const { clusterId, index, term, bytes: size, birth } = JSON.parse(bytes.toString()) as ExportHeader
+    const { clusterId, index, term, bytes: size, birth: bootstrapRecord } = JSON.parse(bytes.toString()) as BackupHeader
     const numbers = [index, term, size].every((n) => Number.isSafeInteger(n) && n >= 0)
     if (typeof clusterId === 'string' && numbers && index > 0)
-      return { clusterId, index, term, bytes: size, birth }
+      return { clusterId, index, term, bytes: size, birth: bootstrapRecord }
   } catch {
     // Reported by the throw below.
   }
-  throw new ExportDamaged('the header is malformed')
+  throw new BackupDamaged('the header is malformed')
 }
 
 export type RestoreOptions = {
@@ -190,11 +190,11 @@ export type RestoreOptions = {
   readonly clusterId: string
   readonly memberId: number
   /** Derives the new cluster's bootstrap record, with new keys, from the one in the header. */
-  readonly birth: (birth: unknown) => unknown
+  readonly birth: (bootstrapRecord: unknown) => unknown
   /** Rewrites the state machine's chunks for the new cluster. */
-  readonly renew: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
+  readonly convertChunks: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
   /** Initial version of the new cluster. */
-  readonly level: number
+  readonly clusterVersion: number
 }
 
 /**
@@ -202,7 +202,7 @@ export type RestoreOptions = {
  * confused with the source cluster. After a crash, the directory cannot start until the restore is repeated.
  * Throws ExportDamaged for a corrupt file, and Error if the directory is not empty.
  */
-export const restoreExport = async (o: RestoreOptions): Promise<Identity> => {
+export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
   const { log, name, address, clusterId, memberId } = o
   const interrupted = log.identity !== null && isRestoring(log.identity)
   if (!interrupted && (log.identity !== null || log.lastIndex > 0))
@@ -212,7 +212,7 @@ export const restoreExport = async (o: RestoreOptions): Promise<Identity> => {
     )
   const header = await checkExport(o.pieces())
   const identity: Identity = {
-    version: o.level,
+    version: o.clusterVersion,
     clusterId,
     memberId,
     name,
@@ -230,7 +230,7 @@ export const restoreExport = async (o: RestoreOptions): Promise<Identity> => {
   const writer = await log.createSnapshot({ index: header.index, term: 1, confState }, false)
   try {
     await writer.write(encodeDirectory(directoryOf([{ id: memberId, name, address }])))
-    for await (const chunk of o.renew(chunksIn(o.pieces()))) await writer.write(chunk)
+    for await (const chunk of o.convertChunks(chunksIn(o.pieces()))) await writer.write(chunk)
   } catch (error) {
     await writer.abort()
     throw error
@@ -250,20 +250,20 @@ export const restoreExport = async (o: RestoreOptions): Promise<Identity> => {
 export const chunksIn = (pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> =>
   chunksOf(itemsOf(pieces))
 
-async function* chunksOf(items: AsyncIterable<ExportHeader | Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* chunksOf(items: AsyncIterable<BackupHeader | Uint8Array>): AsyncGenerator<Uint8Array> {
   for await (const item of items) if (item instanceof Uint8Array) yield item
 }
 
 /** Yields a copy of a backup with transformed chunks and bootstrap record. */
-export async function* rewritten(
+export async function* rewriteBackup(
   pieces: AsyncIterable<Uint8Array>,
-  birth: (birth: unknown) => unknown,
-  renew: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>,
+  bootstrapRecord: (bootstrapRecord: unknown) => unknown,
+  convertChunks: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
   const items = itemsOf(pieces)
   const first = await items.next()
-  if (first.done === true || first.value instanceof Uint8Array) throw new ExportDamaged('the file is empty')
-  yield* sealedExport({ ...first.value, birth: birth(first.value.birth) }, renew(chunksOf(items)))
+  if (first.done === true || first.value instanceof Uint8Array) throw new BackupDamaged('the file is empty')
+  yield* backupWithChecksum({ ...first.value, birth: bootstrapRecord(first.value.birth) }, convertChunks(chunksOf(items)))
 }
 
 const isRestoring = (identity: Uint8Array): boolean =>

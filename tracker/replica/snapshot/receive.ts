@@ -10,7 +10,7 @@ import {
   NO_PARTS_NEEDED,
   openPart,
   PART_BYTES,
-  pace,
+  transferProgress,
   sameSnapshot,
   type TransferStatus,
 } from './transfer.ts'
@@ -50,7 +50,7 @@ class BufferPool {
     return memory.subarray(0, part.length)
   }
 
-  giveBack(copy: Uint8Array<ArrayBuffer>): void {
+  release(copy: Uint8Array<ArrayBuffer>): void {
     if (this.free.length <= WRITE_BEHIND_PARTS) this.free.push(new Uint8Array(copy.buffer))
   }
 }
@@ -61,7 +61,7 @@ type IncomingSnapshot = {
   term: number
   writer: SnapshotWriter | null
   /** Pending writes, oldest first. `disk` resolves after the last one. */
-  behind: Promise<void>[]
+  pendingWrites: Promise<void>[]
   disk: Promise<void>
   failed: Error | null
   /** Token of the stream that may write. Writes from older streams are rejected. */
@@ -69,9 +69,9 @@ type IncomingSnapshot = {
   next: number
   chunks: number
   bytes: number
-  fresh: number
+  attemptBytes: number
   sinceMs: number
-  touchedMs: number
+  lastActivityMs: number
 }
 
 export class TransferReceiver {
@@ -82,7 +82,7 @@ export class TransferReceiver {
   private tail: Promise<void> = Promise.resolve()
   received = 0
   receivedBytes = 0
-  faults = 0
+  errors = 0
   lastError = ''
 
   constructor(options: TransferReceiverOptions) {
@@ -92,15 +92,15 @@ export class TransferReceiver {
   /** Accepts or rejects an incoming stream, for `Receiver.stream`. */
   stream(begin: StreamBegin): StreamSink | Rejection {
     const head = decodeHead(begin.head)
-    if (typeof head === 'string') return { code: 'malformed', sentence: head }
+    if (typeof head === 'string') return { code: 'malformed', message: head }
     const { record, message, term } = head
     if (term < this.o.term())
-      return { code: 'superseded', sentence: `the snapshot comes from the leader of the outdated term ${term}` }
+      return { code: 'superseded', message: `the snapshot comes from the leader of the outdated term ${term}` }
     if (record.index <= this.o.commit()) return this.emptySink(message)
     const old = this.partial
     if (old !== null && !sameSnapshot(old.record, record)) {
       if (old.term > term)
-        return { code: 'superseded', sentence: `the leader of the newer term ${old.term} is sending another snapshot` }
+        return { code: 'superseded', message: `the leader of the newer term ${old.term} is sending another snapshot` }
       this.drop(old)
     }
     const nowMs = this.o.now()
@@ -110,20 +110,20 @@ export class TransferReceiver {
       from: begin.from,
       term,
       writer: null,
-      behind: [],
+      pendingWrites: [],
       disk: Promise.resolve(),
       failed: null,
       owner: null,
       next: 0,
       chunks: 0,
       bytes: 0,
-      fresh: 0,
+      attemptBytes: 0,
       sinceMs: nowMs,
-      touchedMs: nowMs,
+      lastActivityMs: nowMs,
     }
     p.from = begin.from
     p.term = Math.max(p.term, term)
-    p.fresh = 0
+    p.attemptBytes = 0
     p.sinceMs = nowMs
     this.partial = p
     return this.sink(p, message)
@@ -158,14 +158,14 @@ export class TransferReceiver {
   }
 
   /** Returns the time at which `turn` next has work. */
-  due(): number {
-    return this.partial === null ? Number.POSITIVE_INFINITY : this.partial.touchedMs + KEEP_MS
+  nextDueMs(): number {
+    return this.partial === null ? Number.POSITIVE_INFINITY : this.partial.lastActivityMs + KEEP_MS
   }
 
-  turn(nowMs: number): void {
+  runOnce(nowMs: number): void {
     const p = this.partial
-    if (p !== null && p.owner === null && p.touchedMs + KEEP_MS <= nowMs) this.drop(p)
-    else if (p !== null && p.owner !== null) p.touchedMs = nowMs
+    if (p !== null && p.owner === null && p.lastActivityMs + KEEP_MS <= nowMs) this.drop(p)
+    else if (p !== null && p.owner !== null) p.lastActivityMs = nowMs
   }
 
   /** Discards any unfinished snapshot. Resolves when all disk access has ended. */
@@ -186,7 +186,7 @@ export class TransferReceiver {
         state: p.owner === null ? 'waiting' : bytes >= record.bytes ? 'finishing' : 'moving',
         bytes,
         totalBytes: record.bytes,
-        ...pace(bytes, record.bytes, p.fresh, p.sinceMs, nowMs),
+        ...transferProgress(bytes, record.bytes, p.attemptBytes, p.sinceMs, nowMs),
         attempts: 0,
         lastError: this.lastError,
       },
@@ -196,11 +196,11 @@ export class TransferReceiver {
   private serially(p: IncomingSnapshot, assertOwner: () => void, work: () => Promise<void>): Promise<void> {
     const done = this.tail.then(async () => {
       assertOwner()
-      p.touchedMs = this.o.now()
+      p.lastActivityMs = this.o.now()
       await work()
     })
     this.tail = done.catch((error: unknown) => {
-      this.faults++
+      this.errors++
       this.lastError = error instanceof Error ? error.message : String(error)
     })
     return done
@@ -210,21 +210,21 @@ export class TransferReceiver {
     // Copy the part, because the transport reuses its buffer once this resolves.
     const copy = this.pool.copyOf(part)
     const chunks = openPart(copy, p.next)
-    if (chunks === 'again' || 'fault' in chunks) {
-      this.pool.giveBack(copy)
-      if (chunks === 'again') return
-      throw new Error(chunks.fault)
+    if (chunks === 'duplicate' || 'error' in chunks) {
+      this.pool.release(copy)
+      if (chunks === 'duplicate') return
+      throw new Error(chunks.error)
     }
     p.next++
     for (const chunk of chunks) {
       p.bytes += chunk.byteLength
-      p.fresh += chunk.byteLength
+      p.attemptBytes += chunk.byteLength
       p.chunks++
     }
     this.receivedBytes += part.byteLength
-    p.disk = p.disk.then(() => this.put(p, chunks)).then(() => this.pool.giveBack(copy))
-    p.behind.push(p.disk)
-    if (p.behind.length > WRITE_BEHIND_PARTS) await p.behind.shift()
+    p.disk = p.disk.then(() => this.put(p, chunks)).then(() => this.pool.release(copy))
+    p.pendingWrites.push(p.disk)
+    if (p.pendingWrites.length > WRITE_BEHIND_PARTS) await p.pendingWrites.shift()
     this.throwIfFailed(p)
   }
 

@@ -29,13 +29,13 @@ export type TransferSenderOptions = {
   readonly transport: Pick<ClusterTransport, 'openStream'>
   readonly now: () => number
   /** Yields to other work: `setImmediate` in production, the next event in the simulator. */
-  readonly breathe: () => Promise<void>
+  readonly yieldToEventLoop: () => Promise<void>
   /** Reports the outcome of an offer (`Member.reportSnapshot`), once per finished offer. */
   readonly report: (to: number, ok: boolean) => void
   /** Keeps the entries after a snapshot until the returned function is called (`Snapshots.pin`). */
   readonly pin: (index: number) => () => void
   /** Takes a new snapshot because the current file is corrupt. */
-  readonly retake: (error: LogDamaged) => void
+  readonly retakeSnapshot: (error: LogDamaged) => void
   /** Size of a part, which must be equal on all replicas. Defaults to PART_BYTES; tests use less. */
   readonly partBytes?: number
 }
@@ -66,7 +66,7 @@ export class TransferSender {
       this.malformed++
       return
     }
-    this.schedule.offered(to, named.record, copy)
+    this.schedule.schedule(to, named.record, copy)
     this.unpin(to)
     this.pins.set(to, { release: this.o.pin(named.record.index), untilMs: Number.POSITIVE_INFINITY })
   }
@@ -75,14 +75,14 @@ export class TransferSender {
    * Starts the transfers that are due. Do not call it while processing a Ready, because it may report to the
    * core.
    */
-  turn(nowMs: number): void {
+  runOnce(nowMs: number): void {
     for (const [to, pinned] of this.pins) if (pinned.untilMs <= nowMs) this.unpin(to)
-    for (const s of this.schedule.starting(nowMs)) void this.attempt(s)
+    for (const s of this.schedule.startDue(nowMs)) void this.attempt(s)
   }
 
   /** Returns the time at which `turn` next has work, or Infinity if it has none. */
-  due(): number {
-    let dueMs = this.schedule.due()
+  nextDueMs(): number {
+    let dueMs = this.schedule.nextDueMs()
     for (const { untilMs } of this.pins.values()) dueMs = Math.min(dueMs, untilMs)
     return dueMs
   }
@@ -91,8 +91,8 @@ export class TransferSender {
    * Cancels, without a report, the transfers to all but `members`. Null cancels all, for when leadership is
    * lost.
    */
-  only(members: ReadonlySet<number> | null): void {
-    this.schedule.only(members)
+  retainOnly(members: ReadonlySet<number> | null): void {
+    this.schedule.retainOnly(members)
     for (const to of [...this.pins.keys()]) if (members === null || !members.has(to)) this.unpin(to)
   }
 
@@ -103,7 +103,7 @@ export class TransferSender {
   private async attempt(s: OutgoingSnapshot): Promise<void> {
     const { log, transport, group } = this.o
     if (log.snapshot === null || !sameSnapshot(log.snapshot, s.record)) {
-      if (this.schedule.replaced(s)) this.giveUp(s.to)
+      if (this.schedule.replaced(s)) this.abandon(s.to)
       return
     }
     let out: StreamOut | null = null
@@ -130,30 +130,30 @@ export class TransferSender {
     let number = 0
     if (first !== NO_PARTS_NEEDED)
       for await (const part of partsOf(this.o.log.readSnapshot(s.record), this.o.partBytes)) {
-        if (!this.schedule.current(s)) return false
+        if (!this.schedule.isCurrent(s)) return false
         const fresh = number++ >= first
         if (fresh) {
           await out.write(part)
           this.sentBytes += part.byteLength
         }
-        this.schedule.moved(s, part.byteLength, fresh)
-        await this.o.breathe()
+        this.schedule.recordProgress(s, part.byteLength, fresh)
+        await this.o.yieldToEventLoop()
       }
-    if (!this.schedule.current(s)) return false
+    if (!this.schedule.isCurrent(s)) return false
     s.state = 'finishing'
     await out.end()
-    return this.schedule.current(s)
+    return this.schedule.isCurrent(s)
   }
 
   private ended(s: OutgoingSnapshot, error: unknown): void {
-    const sentence = error instanceof Error ? error.message : String(error)
-    const retryable = error instanceof StreamFailed && !error.refused
+    const message = error instanceof Error ? error.message : String(error)
+    const retryable = error instanceof StreamFailed && !error.rejected
     this.failures++
-    if (error instanceof LogDamaged) this.o.retake(error)
-    if (this.schedule.failed(s, !retryable, sentence, this.o.now())) this.giveUp(s.to)
+    if (error instanceof LogDamaged) this.o.retakeSnapshot(error)
+    if (this.schedule.failed(s, !retryable, message, this.o.now())) this.abandon(s.to)
   }
 
-  private giveUp(to: number): void {
+  private abandon(to: number): void {
     this.unpin(to)
     this.o.report(to, false)
   }

@@ -10,15 +10,15 @@ import { TransferReceiver, type TransferReceiverOptions } from './receive.ts'
 import { TransferSender, type TransferSenderOptions } from './send.ts'
 import type { TransferStatus } from './transfer.ts'
 
-export type TransfersOptions = TransferSenderOptions & TransferReceiverOptions
+export type SnapshotTransfersOptions = TransferSenderOptions & TransferReceiverOptions
 
-export class Transfers {
+export class SnapshotTransfers {
   readonly sender: TransferSender
   readonly receiver: TransferReceiver
   /** Number of MsgSnaps received without a stream. Skep never sends such messages. */
-  stray = 0
+  unexpectedMessages = 0
 
-  constructor(options: TransfersOptions) {
+  constructor(options: SnapshotTransfersOptions) {
     this.sender = new TransferSender(options)
     this.receiver = new TransferReceiver(options)
   }
@@ -28,29 +28,29 @@ export class Transfers {
   }
 
   /** Ignores a MsgSnap that arrived as a plain message, because its snapshot data is missing. */
-  arrived(_from: number, _message: Uint8Array): void {
-    this.stray++
+  onSnapshotMessage(_from: number, _message: Uint8Array): void {
+    this.unexpectedMessages++
   }
 
   stream(begin: StreamBegin): StreamSink | Rejection {
     return this.receiver.stream(begin)
   }
 
-  turn(nowMs: number): void {
-    this.sender.turn(nowMs)
-    this.receiver.turn(nowMs)
+  runOnce(nowMs: number): void {
+    this.sender.runOnce(nowMs)
+    this.receiver.runOnce(nowMs)
   }
 
-  due(): number {
-    return Math.min(this.sender.due(), this.receiver.due())
+  nextDueMs(): number {
+    return Math.min(this.sender.nextDueMs(), this.receiver.nextDueMs())
   }
 
-  only(members: ReadonlySet<number> | null): void {
-    this.sender.only(members)
+  retainOnly(members: ReadonlySet<number> | null): void {
+    this.sender.retainOnly(members)
   }
 
   stop(): Promise<void> {
-    this.sender.only(null)
+    this.sender.retainOnly(null)
     return this.receiver.stop()
   }
 

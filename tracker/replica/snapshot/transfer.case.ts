@@ -58,7 +58,7 @@ export const msgSnap = (record: SnapshotRecord, term: number): Uint8Array => {
  * A fault applied to one part. `break` loses the part and the connection. `late` delivers the part and then
  * breaks the connection.
  */
-export type PartFault = 'ok' | 'break' | 'late' | 'twice' | 'alter' | 'swap'
+export type PartFault = 'ok' | 'break' | 'delay' | 'repeat' | 'corrupt' | 'swap'
 
 export type World = {
   readonly sender: TransferSender
@@ -69,7 +69,7 @@ export type World = {
   /**
    * Faults to apply in order to the stream's start, its parts and its end. Once it is empty, there are none.
    */
-  readonly fates: PartFault[]
+  readonly faults: PartFault[]
   readonly reports: boolean[]
   installed: { message: Uint8Array; record: SnapshotRecord | null }[]
   pins: number
@@ -88,20 +88,20 @@ export const newWorld = (log: LogStore, to: LogStore): World => {
       log,
       transport: { openStream: (_group, _to, head, total) => openFaultyStream(w, head, total) },
       now: () => w.nowMs,
-      breathe: () => new Promise((resolve) => setImmediate(resolve)),
+      yieldToEventLoop: () => new Promise((resolve) => setImmediate(resolve)),
       report: (_to, ok) => void w.reports.push(ok),
       pin: () => {
         w.pins++
         return () => void w.pins--
       },
-      retake: () => void w.retakes++,
+      retakeSnapshot: () => void w.retakes++,
       partBytes: SMALL_PART_BYTES,
     }),
     receiver: null as unknown as TransferReceiver,
     log,
     to,
     nowMs: 0,
-    fates: [],
+    faults: [],
     reports: [],
     installed: [],
     pins: 0,
@@ -130,16 +130,16 @@ const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): Strea
   const broken = (): StreamFailed => new StreamFailed('the connection broke')
   const refused = (error: unknown): StreamFailed => new StreamFailed((error as Error).message, true)
   let open = true
-  let held: Uint8Array | null = null
+  let buffered: Uint8Array | null = null
   const breaks = (reason = 'the connection broke'): StreamFailed => {
     open = false
-    if (!('sentence' in sink)) sink.broken(reason)
+    if (!('message' in sink)) sink.broken(reason)
     return broken()
   }
-  const nextFault = (): PartFault => w.fates.shift() ?? 'ok'
+  const nextFault = (): PartFault => w.faults.shift() ?? 'ok'
   const sink = w.receiver.stream({ group: 0, from: 1, head: Uint8Array.from(head), totalBytes })
   const carry = async (part: Uint8Array): Promise<void> => {
-    if ('sentence' in sink) return
+    if ('message' in sink) return
     if (w.gate !== null) await w.gate()
     w.parts++
     await sink.write(part).catch((error: unknown) => {
@@ -148,7 +148,7 @@ const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): Strea
     })
   }
   const begun = async (): Promise<number> => {
-    if ('sentence' in sink) throw new StreamFailed(sink.sentence, true)
+    if ('message' in sink) throw new StreamFailed(sink.message, true)
     if (nextFault() !== 'ok') throw breaks()
     return sink.first
   }
@@ -161,19 +161,19 @@ const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): Strea
       const copy = Uint8Array.from(part)
       const what = nextFault()
       if (what === 'break') throw breaks()
-      if (what === 'alter') copy[8 + ((copy.length - 8) >> 1)]! ^= 1
-      if (what === 'swap' && held === null) {
-        held = copy
+      if (what === 'corrupt') copy[8 + ((copy.length - 8) >> 1)]! ^= 1
+      if (what === 'swap' && buffered === null) {
+        buffered = copy
         return
       }
       await carry(copy)
-      if (what === 'twice') await carry(copy)
-      if (what === 'late') throw breaks()
-      if (held !== null) await carry(held)
-      held = null
+      if (what === 'repeat') await carry(copy)
+      if (what === 'delay') throw breaks()
+      if (buffered !== null) await carry(buffered)
+      buffered = null
     },
     async end() {
-      if (!open || 'sentence' in sink) throw broken()
+      if (!open || 'message' in sink) throw broken()
       const what = nextFault()
       if (what === 'break') throw breaks()
       await sink.end().catch((error: unknown) => {
@@ -192,8 +192,8 @@ const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): Strea
 export const run = async (w: World, maxAttempts = 100): Promise<void> => {
   for (let i = 0; i < maxAttempts && w.sender.status(w.nowMs).length > 0; i++) {
     const [s] = w.sender.status(w.nowMs)
-    if (s?.state === 'waiting') w.nowMs = Math.max(w.nowMs, w.sender.due())
-    w.sender.turn(w.nowMs)
+    if (s?.state === 'waiting') w.nowMs = Math.max(w.nowMs, w.sender.nextDueMs())
+    w.sender.runOnce(w.nowMs)
     while (w.sender.status(w.nowMs)[0] !== undefined && w.sender.status(w.nowMs)[0]!.state !== 'waiting')
       await new Promise((resolve) => setImmediate(resolve))
   }

@@ -25,7 +25,7 @@ import {
   type World,
   withSnapshot,
 } from './transfer.case.ts'
-import { decodeHead, openPart, PART_BYTES, pace, partsOf, SendSchedule } from './transfer.ts'
+import { decodeHead, openPart, PART_BYTES, transferProgress, partsOf, SendSchedule } from './transfer.ts'
 
 const memoryLog = (): Promise<LogStore> => openLog(memoryDisk(), OPTIONS)
 
@@ -59,13 +59,13 @@ test('a snapshot arrives complete with its MsgSnap, and success is reported to R
   // The log adopts the snapshot only when a Ready carries it.
   assert.equal(w.to.snapshot, null)
   assert.equal(w.pins, 1)
-  w.sender.turn(w.nowMs + 30_000)
+  w.sender.runOnce(w.nowMs + 30_000)
   assert.equal(w.pins, 0)
 })
 
 test('a broken stream resumes at the next part', async () => {
   const w = await offered(chunksOf(20, 200))
-  w.fates.push('ok', 'ok', 'ok', 'break')
+  w.faults.push('ok', 'ok', 'ok', 'break')
   await run(w)
   await assertArrived(w)
   assert.equal(w.parts, 5)
@@ -73,12 +73,12 @@ test('a broken stream resumes at the next part', async () => {
 })
 
 test('under any connection faults, only a complete snapshot is installed', async () => {
-  const fault = fc.constantFrom<PartFault>('ok', 'ok', 'ok', 'break', 'late', 'twice', 'alter', 'swap')
+  const fault = fc.constantFrom<PartFault>('ok', 'ok', 'ok', 'break', 'delay', 'repeat', 'corrupt', 'swap')
   const sizes = fc.array(fc.integer({ min: 1, max: 1500 }), { minLength: 1, maxLength: 12 })
   await fc.assert(
     fc.asyncProperty(sizes, fc.array(fault, { maxLength: 14 }), async (lengths, faults) => {
       const w = await offered(lengths.map((n, i) => new Uint8Array(n).fill(i + 1)))
-      w.fates.push(...faults)
+      w.faults.push(...faults)
       for (let again = 0; again < 20 && !w.reports.includes(true); again++) {
         await run(w)
         // Raft offers the snapshot again after a reported failure.
@@ -99,8 +99,8 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
       await w.to.append({ hardState: { term: 1, vote: 1, commit: 0 }, entries: [], sync: true })
       const record = await withSnapshot(w.log, 9, chunksOf(20, 200))
       w.sender.offer(2, msgSnap(record, 1))
-      w.fates.push(...Array.from({ length: 1 + stop }, (): PartFault => 'ok'), 'break')
-      w.sender.turn(0)
+      w.faults.push(...Array.from({ length: 1 + stop }, (): PartFault => 'ok'), 'break')
+      w.sender.runOnce(0)
       while (w.sender.status(0)[0]?.state !== 'waiting' && w.reports.length === 0)
         await new Promise((resolve) => setImmediate(resolve))
       await w.to.close()
@@ -127,18 +127,18 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
 
 test('six attempts without progress, with growing backoff, are reported to Raft as a failure', async () => {
   const w = await offered(chunksOf(3, 400))
-  w.fates.push(...Array.from({ length: 6 }, (): PartFault => 'break'))
+  w.faults.push(...Array.from({ length: 6 }, (): PartFault => 'break'))
   const began: number[] = []
   for (let i = 0; i < 6; i++) {
     began.push(w.nowMs)
     await run(w, 1)
-    w.nowMs = Math.max(w.nowMs, w.sender.due())
+    w.nowMs = Math.max(w.nowMs, w.sender.nextDueMs())
   }
   assert.deepEqual(w.reports, [false])
   for (let i = 2; i < 6; i++) assert.ok(began[i]! - began[i - 1]! > began[i - 1]! - began[i - 2]!)
   // The backoff still applies if Raft offers again immediately.
   w.sender.offer(2, msgSnap(w.log.snapshot!, 1))
-  assert.ok(w.sender.due() > began[5]!)
+  assert.ok(w.sender.nextDueMs() > began[5]!)
   await run(w)
   await assertArrived(w)
 })
@@ -150,7 +150,7 @@ test('a replaced snapshot is not sent, and a corrupt one is retaken', async () =
   assert.deepEqual(w.reports, [false])
   // Replacement is not a failure, so there is no backoff.
   w.sender.offer(2, msgSnap(w.log.snapshot!, 1))
-  assert.ok(w.sender.due() <= w.nowMs)
+  assert.ok(w.sender.nextDueMs() <= w.nowMs)
   const disk = memoryDisk()
   const damaged = newWorld(await openLog(disk, OPTIONS), await memoryLog())
   const record = await withSnapshot(damaged.log, 9, chunksOf(3, 400))
@@ -195,15 +195,15 @@ test('a leader of an older term is rejected, and a newer one resumes the transfe
   const record = w.log.snapshot!
   const begin = { group: 0, from: 1, totalBytes: 0 }
   const old = w.receiver.stream({ ...begin, head: headOf(record, 3) })
-  assert.ok(!('sentence' in old))
+  assert.ok(!('message' in old))
   const parts: Uint8Array[] = []
   for await (const part of partsOf(w.log.readSnapshot(record), SMALL_PART_BYTES))
     parts.push(Uint8Array.from(part))
   await old.write(parts[0]!)
   const late = w.receiver.stream({ ...begin, head: headOf({ ...record, index: 10 }, 2) })
-  assert.ok('sentence' in late)
+  assert.ok('message' in late)
   const taken = w.receiver.stream({ ...begin, from: 3, head: headOf(record, 4) })
-  assert.ok(!('sentence' in taken))
+  assert.ok(!('message' in taken))
   assert.equal(taken.first, 1)
   await assert.rejects(old.write(parts[1]!), /newer stream/)
   for (const part of parts) await taken.write(part)
@@ -214,7 +214,7 @@ test('a leader of an older term is rejected, and a newer one resumes the transfe
 test('removing the member cancels the transfer without a report or a remaining pin', async () => {
   const w = await offered(chunksOf(20, 200))
   w.gate = async () => {
-    if (w.parts === 2) w.sender.only(new Set([3]))
+    if (w.parts === 2) w.sender.retainOnly(new Set([3]))
   }
   await run(w)
   for (let i = 0; i < 20; i++) await new Promise((resolve) => setImmediate(resolve))
@@ -226,12 +226,12 @@ test('an abandoned partial snapshot is deleted', async () => {
   const disk = memoryDisk()
   const w = newWorld(await memoryLog(), await openLog(disk, OPTIONS))
   w.sender.offer(2, msgSnap(await withSnapshot(w.log, 9, chunksOf(20, 200)), 1))
-  w.fates.push('ok', 'ok', 'ok', 'break')
+  w.faults.push('ok', 'ok', 'ok', 'break')
   await run(w, 1)
   assert.equal(disk.blobs.size, 1)
   assert.equal(w.receiver.status(w.nowMs)[0]!.state, 'waiting')
-  w.nowMs = w.receiver.due()
-  w.receiver.turn(w.nowMs)
+  w.nowMs = w.receiver.nextDueMs()
+  w.receiver.runOnce(w.nowMs)
   await w.receiver.stop()
   assert.equal(disk.blobs.size, 0)
 })
@@ -244,35 +244,35 @@ test('a corrupt part is rejected, and an early end keeps the received parts', as
     parts.push(Uint8Array.from(part))
   const begin = { group: 0, from: 1, totalBytes: 0, head: headOf(record, 1) }
   const one = w.receiver.stream(begin)
-  assert.ok(!('sentence' in one))
+  assert.ok(!('message' in one))
   await one.write(parts[0]!)
   const bad = Uint8Array.from(parts[1]!)
   bad[40]! ^= 8
   await assert.rejects(one.write(bad), /part 1 has an invalid checksum/)
   const two = w.receiver.stream(begin)
-  assert.ok(!('sentence' in two))
+  assert.ok(!('message' in two))
   assert.equal(two.first, 1)
   await two.write(parts[1]!)
   await assert.rejects(two.end(), /ended after \d+ of 20 chunks/)
   const three = w.receiver.stream(begin)
-  assert.ok(!('sentence' in three))
+  assert.ok(!('message' in three))
   assert.equal(three.first, 2)
 })
 
 test('at most two transfers run concurrently', async () => {
   const { log } = await offered(chunksOf(1, 10))
   const schedule = new SendSchedule()
-  for (const to of [2, 3, 4, 5]) schedule.offered(to, log.snapshot!, new Uint8Array())
-  const first = schedule.starting(0)
+  for (const to of [2, 3, 4, 5]) schedule.schedule(to, log.snapshot!, new Uint8Array())
+  const first = schedule.startDue(0)
   assert.deepEqual(
     first.map((s) => s.to),
     [2, 3],
   )
-  assert.deepEqual([schedule.starting(0), schedule.due()], [[], Number.POSITIVE_INFINITY])
+  assert.deepEqual([schedule.startDue(0), schedule.nextDueMs()], [[], Number.POSITIVE_INFINITY])
   schedule.done(first[0]!)
-  assert.ok(schedule.due() <= 0)
+  assert.ok(schedule.nextDueMs() <= 0)
   assert.deepEqual(
-    schedule.starting(0).map((s) => s.to),
+    schedule.startDue(0).map((s) => s.to),
     [4],
   )
 })
@@ -295,16 +295,16 @@ test('a pinned snapshot keeps the following entries in the log, up to a limit', 
   assert.ok(log.firstIndex <= index + 1)
   await write(400)
   assert.ok(log.snapshot!.index > index, 'the limit is kept')
-  const before = w.replica.snapshots.taken
+  const before = w.replica.snapshots.takenCount
   release()
   await write(200)
-  assert.ok(w.replica.snapshots.taken > before)
+  assert.ok(w.replica.snapshots.takenCount > before)
 })
 
 test('pace computes percentage, rate and remaining time', () => {
-  assert.deepEqual(pace(50, 200, 50, 1000, 2000), { percent: 25, bytesPerSecond: 50, secondsLeft: 3 })
-  assert.deepEqual(pace(50, 200, 0, 1000, 1000), { percent: 25, bytesPerSecond: 0, secondsLeft: null })
-  assert.equal(pace(0, 0, 0, 0, 0).percent, 100)
+  assert.deepEqual(transferProgress(50, 200, 50, 1000, 2000), { percent: 25, bytesPerSecond: 50, secondsLeft: 3 })
+  assert.deepEqual(transferProgress(50, 200, 0, 1000, 1000), { percent: 25, bytesPerSecond: 0, secondsLeft: null })
+  assert.equal(transferProgress(0, 0, 0, 0, 0).percent, 100)
 })
 
 test('malformed heads and parts yield an error message and never throw', () => {
@@ -312,7 +312,7 @@ test('malformed heads and parts yield an error message and never throw', () => {
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
       assert.equal(typeof decodeHead(bytes), 'string')
       const part = openPart(bytes, 0)
-      assert.ok(part === 'again' || 'fault' in part || bytes.length >= 8)
+      assert.ok(part === 'duplicate' || 'error' in part || bytes.length >= 8)
     }),
   )
   assert.ok(PART_BYTES > 0)

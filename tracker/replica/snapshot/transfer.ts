@@ -113,18 +113,18 @@ const sealPart = (number: number, part: Buffer): Uint8Array => {
 export const openPart = (
   part: Uint8Array,
   next: number,
-): readonly Uint8Array[] | 'again' | { fault: string } => {
+): readonly Uint8Array[] | 'duplicate' | { error: string } => {
   const bytes = Buffer.from(part.buffer, part.byteOffset, part.byteLength)
-  if (bytes.length < PART_HEADER_BYTES) return { fault: `a snapshot part of ${bytes.length} bytes is too short` }
+  if (bytes.length < PART_HEADER_BYTES) return { error: `a snapshot part of ${bytes.length} bytes is too short` }
   const number = bytes.readUInt32LE(0)
   if (crc32(bytes.subarray(PART_HEADER_BYTES)) !== bytes.readUInt32LE(4))
-    return { fault: `snapshot part ${number} has an invalid checksum` }
-  if (number < next) return 'again'
-  if (number > next) return { fault: `received snapshot part ${number}, expected part ${next}` }
+    return { error: `snapshot part ${number} has an invalid checksum` }
+  if (number < next) return 'duplicate'
+  if (number > next) return { error: `received snapshot part ${number}, expected part ${next}` }
   const chunks: Uint8Array[] = []
   for (let at = PART_HEADER_BYTES; at < bytes.length; ) {
     const length = at + 4 <= bytes.length ? bytes.readUInt32LE(at) : Number.POSITIVE_INFINITY
-    if (length === 0 || at + 4 + length > bytes.length) return { fault: `snapshot part ${number} is malformed` }
+    if (length === 0 || at + 4 + length > bytes.length) return { error: `snapshot part ${number} is malformed` }
     chunks.push(bytes.subarray(at + 4, at + 4 + length))
     at += 4 + length
   }
@@ -154,7 +154,7 @@ export type TransferStatus = {
  * Computes percentage, rate and remaining time. `bytes` of `totalBytes` are transferred, `fresh` of them
  * since `sinceMs`.
  */
-export const pace = (
+export const transferProgress = (
   bytes: number,
   totalBytes: number,
   fresh: number,
@@ -181,7 +181,7 @@ export type OutgoingSnapshot = {
   state: 'waiting' | 'moving' | 'finishing'
   /** Bytes that the receiver has. `fresh` of them were sent in this attempt, which started at `sinceMs`. */
   bytes: number
-  fresh: number
+  attemptBytes: number
   sinceMs: number
 }
 
@@ -196,7 +196,7 @@ export class SendSchedule {
   private readonly backoffs = new Map<number, { failures: number; untilMs: number; lastError: string }>()
 
   /** Schedules a transfer, superseding any earlier one to that member. */
-  offered(to: number, record: SnapshotRecord, message: Uint8Array): OutgoingSnapshot {
+  schedule(to: number, record: SnapshotRecord, message: Uint8Array): OutgoingSnapshot {
     const notBeforeMs = this.backoffs.get(to)?.untilMs ?? Number.NEGATIVE_INFINITY
     const transfer: OutgoingSnapshot = {
       to,
@@ -206,7 +206,7 @@ export class SendSchedule {
       notBeforeMs,
       state: 'waiting',
       bytes: 0,
-      fresh: 0,
+      attemptBytes: 0,
       sinceMs: 0,
     }
     this.active.set(to, transfer)
@@ -214,12 +214,12 @@ export class SendSchedule {
   }
 
   /** Returns true if the transfer has not been superseded or canceled. */
-  current(s: OutgoingSnapshot): boolean {
+  isCurrent(s: OutgoingSnapshot): boolean {
     return this.active.get(s.to) === s
   }
 
   /** Returns the transfers to start now and marks them as running. */
-  starting(nowMs: number): OutgoingSnapshot[] {
+  startDue(nowMs: number): OutgoingSnapshot[] {
     let moving = 0
     for (const s of this.active.values()) if (s.state !== 'waiting') moving++
     const started: OutgoingSnapshot[] = []
@@ -228,14 +228,14 @@ export class SendSchedule {
       moving++
       s.state = 'moving'
       s.bytes = 0
-      s.fresh = 0
+      s.attemptBytes = 0
       s.sinceMs = nowMs
       started.push(s)
     }
     return started
   }
 
-  due(): number {
+  nextDueMs(): number {
     let dueMs = Number.POSITIVE_INFINITY
     let moving = 0
     for (const s of this.active.values())
@@ -245,14 +245,14 @@ export class SendSchedule {
   }
 
   /** Records progress. `fresh` is false for a part that the receiver has from an earlier attempt. */
-  moved(s: OutgoingSnapshot, bytes: number, fresh: boolean): void {
+  recordProgress(s: OutgoingSnapshot, bytes: number, fresh: boolean): void {
     s.bytes += bytes
-    if (fresh) s.fresh += bytes
+    if (fresh) s.attemptBytes += bytes
   }
 
   /** Records that the receiver has stored the whole snapshot. The caller reports success. */
   done(s: OutgoingSnapshot): void {
-    if (this.current(s)) this.active.delete(s.to)
+    if (this.isCurrent(s)) this.active.delete(s.to)
     this.backoffs.delete(s.to)
   }
 
@@ -264,11 +264,11 @@ export class SendSchedule {
   failed(s: OutgoingSnapshot, final: boolean, error: string, nowMs: number): boolean {
     const old = this.backoffs.get(s.to)
     // Progress resets the backoff, because an unreliable connection can still complete the transfer.
-    const failures = s.fresh > 0 && !final ? 1 : (old?.failures ?? 0) + 1
+    const failures = s.attemptBytes > 0 && !final ? 1 : (old?.failures ?? 0) + 1
     const untilMs = nowMs + Math.min(RETRY_MS * 2 ** (failures - 1), MAX_RETRY_MS)
     this.backoffs.set(s.to, { failures, untilMs, lastError: error })
-    if (!this.current(s)) return false
-    s.attempts = s.fresh > 0 ? 1 : s.attempts + 1
+    if (!this.isCurrent(s)) return false
+    s.attempts = s.attemptBytes > 0 ? 1 : s.attempts + 1
     s.notBeforeMs = untilMs
     s.state = 'waiting'
     if (!final && s.attempts < MAX_ATTEMPTS) return false
@@ -282,11 +282,11 @@ export class SendSchedule {
    * snapshot during the wait.
    */
   replaced(s: OutgoingSnapshot): boolean {
-    return this.current(s) && this.active.delete(s.to)
+    return this.isCurrent(s) && this.active.delete(s.to)
   }
 
   /** Drops the transfers to all but `members`. Null drops all, for when leadership is lost. */
-  only(members: ReadonlySet<number> | null): void {
+  retainOnly(members: ReadonlySet<number> | null): void {
     for (const to of [...this.active.keys(), ...this.backoffs.keys()])
       if (members === null || !members.has(to)) {
         this.active.delete(to)
@@ -302,7 +302,7 @@ export class SendSchedule {
       state: s.state,
       bytes: s.bytes,
       totalBytes: s.record.bytes,
-      ...pace(s.bytes, s.record.bytes, s.fresh, s.sinceMs, s.state === 'waiting' ? s.sinceMs : nowMs),
+      ...transferProgress(s.bytes, s.record.bytes, s.attemptBytes, s.sinceMs, s.state === 'waiting' ? s.sinceMs : nowMs),
       attempts: s.attempts,
       lastError: this.backoffs.get(s.to)?.lastError ?? '',
     }))

@@ -2,12 +2,12 @@
 // are removed. The number of concurrent backups is limited, and idle ones are abandoned.
 
 import { randomUUID } from 'node:crypto'
-import { exportOf } from '../snapshot/export.ts'
+import { encodeBackup } from '../snapshot/export.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { withoutKeys } from '../../swarm/machine/backup-conversion.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { StartedBackup } from './common/messages.ts'
-import type { Parts } from './components.ts'
+import type { ReplicaComponents } from './components.ts'
 
 /** Maximum number of concurrent backups. Each one delays log compaction. */
 const MAX_CONCURRENT_BACKUPS = 2
@@ -19,10 +19,10 @@ const CHUNK_BYTES = 256 * 1024
 type OpenBackup = { readonly pieces: AsyncGenerator<Uint8Array>; readonly unpin: () => void; atMs: number }
 
 export class BackupStreams {
-  private readonly parts: Pick<Parts, 'log' | 'identity' | 'member'>
+  private readonly parts: Pick<ReplicaComponents, 'log' | 'identity' | 'member'>
   private readonly backups = new Map<string, OpenBackup>()
 
-  constructor(parts: Pick<Parts, 'log' | 'identity' | 'member'>) {
+  constructor(parts: Pick<ReplicaComponents, 'log' | 'identity' | 'member'>) {
     this.parts = parts
   }
 
@@ -41,7 +41,7 @@ export class BackupStreams {
     if (record === null || record.chunks === 0) throw new Error('there is no data to back up yet')
     const { idKey: _idKey, hashKey: _hashKey, ...open } = identity.birth as BootstrapRecord
     const unpin = replica.snapshots.pin(record.index)
-    const pieces = joined(exportOf(log, record, identity.clusterId, open, withoutKeys))
+    const pieces = coalesceChunks(encodeBackup(log, record, identity.clusterId, open, withoutKeys))
     const id = randomUUID()
     this.backups.set(id, { pieces, unpin, atMs: monotonicMs() })
     return { id, index: record.index, totalBytes: record.bytes }
@@ -77,7 +77,7 @@ export class BackupStreams {
   }
 }
 
-async function* joined(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* coalesceChunks(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let buffered: Uint8Array[] = []
   let bytes = 0
   for await (const piece of pieces) {

@@ -16,7 +16,7 @@ import { applied, type TestReplica, withGroup } from './group.case.ts'
 
 test('three replicas bootstrap a cluster, each serves its own clients, and leadership transfers on request', () =>
   withGroup(4, async (group, dir) => {
-    const all = await Promise.all([0, 1, 2].map((i) => group.start(i, 3)))
+    const all = await Promise.all([0, 1, 2].map((i) => group.incarnation(i, 3)))
     await Promise.all(all.map((one) => one.handle.serving))
     for (let round = 0; round < 10; round++)
       await Promise.all(all.map((one, i) => applied(one, 7, (i * 10 + round) * 20, 20)))
@@ -28,16 +28,16 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
     assert.equal(await leader.handle.propose(settingsEntry({ numwantDefault: 33 })), 'committed')
 
     const reply = await leader.handle.members({ kind: 'transfer', to: followers[0]!.name })
-    assert.ok(reply.ok, reply.sentence)
+    assert.ok(reply.ok, reply.message)
     await Promise.all(all.map((one, i) => applied(one, 8, i * 20, 20)))
     assert.equal((await followers[0]!.handle.status()).role, 'leader')
     const no = await leader.handle.members({ kind: 'transfer', to: leader.name })
-    assert.match(no.sentence, /is not the leader: send the request to/)
+    assert.match(no.message, /is not the leader: send the request to/)
     const events = await followers[0]!.handle.events(0)
     assert.ok(events.some((e) => e.kind === 'elected'))
 
     // A fourth replica joins and catches up.
-    const late = await group.start(3, 0, { join: [`127.0.0.1:${group.ports[0]}`], initialMembers: [] })
+    const late = await group.incarnation(3, 0, { join: [`127.0.0.1:${group.ports[0]}`], initialMembers: [] })
     await late.handle.serving
     await applied(late, 9, 0, 20)
     assert.equal(seeders(late.handle, 7), 600)
@@ -56,7 +56,7 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
 test('a partitioned leader loses its lease, the others continue, and its pending changes commit after healing', () =>
   withGroup(3, async (group) => {
     const quick = { keepaliveMs: 100 }
-    const all = await Promise.all([0, 1, 2].map((i) => group.start(i, 3, quick)))
+    const all = await Promise.all([0, 1, 2].map((i) => group.incarnation(i, 3, quick)))
     await Promise.all(all.map((one) => one.handle.serving))
     await Promise.all(all.map((one, i) => applied(one, 7, i * 20, 20)))
     const statuses = await Promise.all(all.map((one) => one.handle.status()))
@@ -73,7 +73,7 @@ test('a partitioned leader loses its lease, the others continue, and its pending
     await Promise.all(others.map((one, i) => applied(one, 9, i * 20, 20)))
     const terms = await Promise.all(others.map(async (one) => (await one.handle.status()).term))
     assert.ok(terms[0]! > statuses[0]!.term)
-    assert.equal(old.front.control.mayAnswer(monotonicMs()), false)
+    assert.equal(old.front.control.canServeReads(monotonicMs()), false)
     await injectFault(null)
     for (const [, , outcome] of await waits) assert.equal(outcome, APPLIED)
     for (const one of all) assert.equal(seeders(one.handle, 9), 40)
@@ -83,7 +83,7 @@ test('a partitioned leader loses its lease, the others continue, and its pending
 test('a drained leader transfers leadership and keeps serving; status reports, backup and removal work', () =>
   withGroup(3, async (group) => {
     const all = await Promise.all(
-      [0, 1, 2].map((i) => group.start(i, 3, { preferHighest: true, keepaliveMs: 100 })),
+      [0, 1, 2].map((i) => group.incarnation(i, 3, { preferHighest: true, keepaliveMs: 100 })),
     )
     await Promise.all(all.map((one) => one.handle.serving))
     await Promise.all(all.map((one, i) => applied(one, 7, i * 20, 20)))
@@ -112,7 +112,7 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
       }
     assert.match(await first.handle.drain(false), /drain was canceled/)
 
-    const { totalBytes, pieces } = await next.handle.save()
+    const { totalBytes, pieces } = await next.handle.backup()
     let bytes = 0
     const counted = async function* () {
       for await (const piece of pieces) {
@@ -128,13 +128,13 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
     const gone = all.find((one) => one !== leader)!
     // On a busy machine, the leader may have changed by now.
     const remove = async (): Promise<MembershipReply> => {
-      const reply = await (await leading()).handle.members({ kind: 'remove', who: gone.name })
-      return !reply.ok && (reply.again || /is not the leader/.test(reply.sentence)) ? await remove() : reply
+      const reply = await (await leading()).handle.members({ kind: 'remove', target: gone.name })
+      return !reply.ok && (reply.retryable || /is not the leader/.test(reply.message)) ? await remove() : reply
     }
     const other = await remove()
-    assert.ok(other.ok, other.sentence)
+    assert.ok(other.ok, other.message)
     // Repeat the request, as a client would after a lost response.
-    assert.match((await remove()).sentence, /was already removed/)
+    assert.match((await remove()).message, /was already removed/)
     while (gone.handle.removed() === '') await gone.handle.status()
     assert.match(gone.handle.removed(), /removed from its cluster/)
     await Promise.all(all.map((one) => one.handle.stop({ purge: false })))

@@ -1,36 +1,36 @@
 // Dispatches commands from the main thread to the replica's components, and tags each response with the
 // command's number.
 
-import { PUBLICATIONS_FROM } from '../../swarm/table/publications.ts'
+import { PUBLICATIONS_MIN_VERSION } from '../../swarm/table/publications.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { drain } from './drain.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
-import type { OwnFault, ReplicaCommand, ReplicaResponses, TimelineEvent } from './common/messages.ts'
+import type { LocalFault, ReplicaCommand, ReplicaResponses, TimelineEvent } from './common/messages.ts'
 import { recordAuditEvent } from './changes/audit.ts'
-import { DEFAULT_COMMIT_TIMEOUT_MS, type Parts } from './components.ts'
+import { DEFAULT_COMMIT_TIMEOUT_MS, type ReplicaComponents } from './components.ts'
 import type { BackupStreams } from './backup.ts'
 import { type LoopState, statusOf } from './status.ts'
 
 export type CommandHandlerOptions = {
-  readonly parts: Parts
-  readonly saving: BackupStreams
-  readonly ending: ReplicaShutdown
-  readonly standing: () => LoopState
+  readonly parts: ReplicaComponents
+  readonly backups: BackupStreams
+  readonly shutdown: ReplicaShutdown
+  readonly loopState: () => LoopState
 }
 
 /** Returns the command handler. The response to a stop is sent at the end of shutdown (see shutdown.ts). */
 export function createCommandHandler(options: CommandHandlerOptions): (command: ReplicaCommand) => void {
-  const { say } = options.parts
+  const { emit } = options.parts
   return (command) => {
     // thread.ts handles these, because they can arrive before there is a member.
-    if (command.kind === 'keys' || command.kind === 'introducers' || command.kind === 'certificates') return
-    if (command.kind === 'stop') return options.ending.begin(command)
+    if (command.kind === 'keys' || command.kind === 'seedAddresses' || command.kind === 'certificates') return
+    if (command.kind === 'stop') return options.shutdown.begin(command)
     const { number } = command
     // Send synchronous results immediately, before any other work runs.
     const result = execute(options, command)
-    const respond = (value: unknown): void => say({ kind: 'answer', number, value })
+    const respond = (value: unknown): void => emit({ kind: 'response', number, value })
     if (!(result instanceof Promise)) respond(result)
-    else result.then(respond, (error: Error) => say({ kind: 'error', number, message: error.message }))
+    else result.then(respond, (error: Error) => emit({ kind: 'error', number, message: error.message }))
   }
 }
 
@@ -38,12 +38,12 @@ type CommandResult = ReplicaResponses[keyof ReplicaResponses]
 
 function execute(
   o: CommandHandlerOptions,
-  command: Exclude<ReplicaCommand, { kind: 'stop' | 'keys' | 'introducers' | 'certificates' }>,
+  command: Exclude<ReplicaCommand, { kind: 'stop' | 'keys' | 'seedAddresses' | 'certificates' }>,
 ): CommandResult | Promise<CommandResult> {
-  const { parts, saving } = o
+  const { parts, backups } = o
   switch (command.kind) {
     case 'status':
-      return statusOf(parts, o.standing())
+      return statusOf(parts, o.loopState())
     case 'snapshot':
       return snapshot(parts)
     case 'propose':
@@ -51,56 +51,56 @@ function execute(
     case 'publish':
       return publish(o, command.record)
     case 'members':
-      return parts.desk.request(command.request)
+      return parts.controller.request(command.request)
     case 'events':
       return events(parts, command.since)
     case 'note':
       return recordAuditEvent(
         parts.member,
         command.detail,
-        command.everywhere ? (entry) => propose(o, entry) : null,
+        command.replicate ? (entry) => propose(o, entry) : null,
       )
     case 'fault':
       return parts.network?.fault(command.member, command.fault) ?? false
     case 'own fault':
-      return injectOwnFault(parts, command.fault)
+      return injectLocalFault(parts, command.fault)
     case 'drain':
       return drain(parts, command.on)
-    case 'save':
-      return saving.begin()
-    case 'piece':
-      return saving.next(command.id)
-    case 'unsave':
-      saving.end(command.id)
+    case 'backup':
+      return backups.begin()
+    case 'backupChunk':
+      return backups.next(command.id)
+    case 'endBackup':
+      backups.end(command.id)
       return undefined
   }
 }
 
 /** Injects a fault into this replica. A pause is deferred so that the response is sent first. */
-function injectOwnFault({ options, control, slowness }: Parts, fault: OwnFault): boolean {
+function injectLocalFault({ options, control, diskDelay }: ReplicaComponents, fault: LocalFault): boolean {
   if (options.cluster?.allowFaults !== true) return false
-  if (fault.kind === 'slow disk') slowness.begin(fault.delayMs, fault.forMs)
+  if (fault.kind === 'slow disk') diskDelay.begin(fault.delayMs, fault.forMs)
   else if (fault.forMs > 0) setImmediate(() => control.pause(fault.forMs))
   return true
 }
 
 /** Returns the events after `since`, with monotonic times converted to wall-clock times for display. */
-function events({ member, roster }: Parts, since: number): readonly TimelineEvent[] {
+function events({ member, roster }: ReplicaComponents, since: number): readonly TimelineEvent[] {
   const offsetMs = Date.now() - monotonicMs()
   return member.events.after(since).map(({ atMs, ...e }) => ({
     ...e,
     at: new Date(atMs + offsetMs).toISOString(),
     name: e.member === 0 ? '' : roster.nameOf(e.member),
-    called: e.member === 0 ? 0 : roster.numberOf(e.member),
+    memberNumber: e.member === 0 ? 0 : roster.numberOf(e.member),
   }))
 }
 
 async function propose(
-  { parts, ending }: CommandHandlerOptions,
+  { parts, shutdown }: CommandHandlerOptions,
   entry: Uint8Array,
 ): Promise<ReplicaResponses['propose']> {
   const { log, member, options } = parts
-  if (log.failed !== null || member.refusing || ending.begun) return 'refused'
+  if (log.failed !== null || member.rejectingChanges || shutdown.isStarted) return 'refused'
   const { promise, resolve } = Promise.withResolvers<'unknown'>()
   const timeout = setTimeout(() => resolve('unknown'), options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS)
   const outcome = await Promise.race([member.propose(entry), promise])
@@ -109,16 +109,16 @@ async function propose(
 }
 
 async function publish(
-  { parts, ending }: CommandHandlerOptions,
+  { parts, shutdown }: CommandHandlerOptions,
   record: Int32Array,
 ): Promise<ReplicaResponses['publish']> {
   const { feed, log, member, store } = parts
-  if (store.level < PUBLICATIONS_FROM) return 'early'
-  if (log.failed !== null || member.refusing || ending.begun) return 'refused'
-  return await feed.publishing.add(record, monotonicMs())
+  if (store.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
+  if (log.failed !== null || member.rejectingChanges || shutdown.isStarted) return 'refused'
+  return await feed.publications.add(record, monotonicMs())
 }
 
-async function snapshot({ member, log }: Parts): Promise<number> {
+async function snapshot({ member, log }: ReplicaComponents): Promise<number> {
   const { replica } = member
   await replica.snapshots.take(replica.applied, replica.confState)
   return log.snapshot!.index

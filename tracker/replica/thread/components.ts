@@ -9,12 +9,12 @@ import type { DiskDelay } from '../log/slow.ts'
 import { Member } from '../member.ts'
 import type { Identity } from '../membership/bootstrap/decide.ts'
 import { MembershipController } from '../membership/controller.ts'
-import { admission, type Directory, idsOf, REMOVED_MESSAGE } from '../directory/directory.ts'
+import { checkAdmission, type Directory, idsOf, REMOVED_MESSAGE } from '../directory/directory.ts'
 import { admitClusterVersion } from '../membership/cluster-version.ts'
 import { admitIncarnation, IncarnationRegistry, type KnownIncarnation } from '../directory/incarnations.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
-import { Transfers } from '../snapshot/streams.ts'
+import { SnapshotTransfers } from '../snapshot/streams.ts'
 import type { Frame } from '../transport/frames/frame.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { type BootstrapRecord, bootstrapEntry } from '../../swarm/entries/entry.ts'
@@ -27,7 +27,7 @@ import { type PendingRingBatch, RingFeed } from './changes/feed.ts'
 import type { ReplicaOptions, ReplicaThreadEvent } from './common/messages.ts'
 import type { Network } from './common/network.ts'
 import { applyAuditEvent } from './changes/audit.ts'
-import { Relaying } from './changes/relaying.ts'
+import { WebSocketRelay } from './changes/relaying.ts'
 import { Roster } from './common/roster.ts'
 import { viewOf } from './view.ts'
 
@@ -35,15 +35,15 @@ import { viewOf } from './view.ts'
 const DEFAULT_KEEPALIVE_MS = 1000
 const DEFAULT_MISSED_KEEPALIVES = 2
 export const DEFAULT_COMMIT_TIMEOUT_MS = 3500
-const RAISE_LEVEL_AFTER_MS = 600_000
+const RAISE_CLUSTER_VERSION_AFTER_MS = 600_000
 
 /** The components that exist before the member is created. */
-export type Opened = {
+export type OpenedReplica = {
   readonly options: ReplicaOptions
-  readonly say: (news: ReplicaThreadEvent) => void
+  readonly emit: (event: ReplicaThreadEvent) => void
   readonly log: LogStore
   /** Injects delays into disk writes. */
-  readonly slowness: DiskDelay
+  readonly diskDelay: DiskDelay
   readonly core: Core
   readonly identity: Identity
   /** The members known before the log or a snapshot is applied. */
@@ -54,22 +54,22 @@ export type Opened = {
 }
 
 /** Callbacks into the main loop. */
-export type Loop = {
+export type LoopCallbacks = {
   /** Runs `what` and wakes the loop. */
   wake<T>(what: () => T): T
   /** Called after frames from other members arrive, to update the state that front ends see. */
   received(): void
   /** Called when this replica has been removed from the cluster. */
-  removed(sentence: string): void
+  removed(message: string): void
   /** Called with the reason when another member rejects this incarnation, and with '' when one accepts it. */
-  unwelcome(sentence: string): void
+  incarnationRejected(message: string): void
 }
 
-export type Parts = Opened & {
-  readonly loop: Loop
+export type ReplicaComponents = OpenedReplica & {
+  readonly loop: LoopCallbacks
   readonly incarnation: number
   readonly keepaliveMs: number
-  readonly missed: number
+  readonly maxMissedKeepalives: number
   readonly control: Control
   readonly store: Store
   readonly swarm: SwarmMachine
@@ -77,22 +77,22 @@ export type Parts = Opened & {
   readonly roster: Roster
   readonly feed: RingFeed
   readonly member: Member<PendingRingBatch>
-  readonly desk: MembershipController
-  readonly bulletin: MemberReports
-  readonly lives: IncarnationRegistry
+  readonly controller: MembershipController
+  readonly reports: MemberReports
+  readonly incarnations: IncarnationRegistry
   /** Null for a standalone replica. */
-  readonly transfers: Transfers | null
-  readonly relaying: Relaying
+  readonly transfers: SnapshotTransfers | null
+  readonly relay: WebSocketRelay
   /** Returns true once the bootstrap entry has been applied. */
-  readonly born: () => boolean
+  readonly isBootstrapped: () => boolean
 }
 
 /** Restores the snapshot and builds the components. */
-export async function assemble(opened: Opened, loop: Loop): Promise<Parts> {
+export async function createComponents(opened: OpenedReplica, loop: LoopCallbacks): Promise<ReplicaComponents> {
   const { options, log, core, identity, directory, network } = opened
   const store = new Store(opened.buffers)
   let wasBootstrapped = false
-  const born = (): boolean => {
+  const isBootstrapped = (): boolean => {
     wasBootstrapped ||= clusterIdOf(store) !== ''
     return wasBootstrapped
   }
@@ -100,70 +100,70 @@ export async function assemble(opened: Opened, loop: Loop): Promise<Parts> {
   const swarm = new SwarmMachine(
     store,
     {
-      part: (...applied) => feed.part(...applied),
-      batch: (from, incarnation, number, taken) => {
+      onPart: (...applied) => feed.part(...applied),
+      onBatch: (from, incarnation, number, taken) => {
         if (taken) feed.batch(from, incarnation)
         member.forward.applied(from, incarnation, number)
       },
-      note: (note) => applyAuditEvent(member, note),
+      onAuditEvent: (note) => applyAuditEvent(member, note),
     },
-    () => feed.tell(),
+    () => feed.publishOutcomes(),
     (index) => log.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
   )
   const members = new MembersMachine(swarm, directory, (id) => {
     swarm.forgetMember(id)
-    lives.forget(id)
+    incarnations.forget(id)
   })
   await restoreSnapshot(log, members)
   const incarnation = await log.nextIncarnation()
-  const lives = newIncarnations(opened, incarnation)
-  const feed = newFeed(opened, incarnation, swarm, born)
-  const bulletin = newMemberReports(opened, lives, () => member)
-  const roster = newRoster(opened, members, store, bulletin)
+  const incarnations = newIncarnations(opened, incarnation)
+  const feed = newFeed(opened, incarnation, swarm, isBootstrapped)
+  const reports = newMemberReports(opened, incarnations, () => member)
+  const roster = newRoster(opened, members, store, reports)
   const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
-  const missed = options.cluster?.missed ?? DEFAULT_MISSED_KEEPALIVES
+  const maxMissedKeepalives = options.cluster?.maxMissedKeepalives ?? DEFAULT_MISSED_KEEPALIVES
   const member: Member<PendingRingBatch> = new Member(
     {
       ...{ core, group: 0, id: identity.memberId, incarnation, log, machine: members, feed },
-      ...{ keepaliveMs, missed, transport: network?.transport ?? NULL_TRANSPORT },
+      ...{ keepaliveMs, maxMissedKeepalives, transport: network?.transport ?? NULL_TRANSPORT },
       snapshots: {
         offer: (to, m) => transfers?.offer(to, m),
-        arrived: (from, m) => transfers?.arrived(from, m),
+        onSnapshotMessage: (from, m) => transfers?.onSnapshotMessage(from, m),
       },
       lingerMs: options.lingerMs,
       requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
-      loose: options.fsync === 'interval',
+      allowUnsyncedWrites: options.fsync === 'interval',
       snapshotLogBytes: options.snapshotLogBytes,
-      ...{ fresh: incarnation === 1, level: () => store.level },
+      ...{ isFirstStart: incarnation === 1, clusterVersion: () => store.clusterVersion },
       preference: (id) => roster.preference(id),
       preferHighest: options.cluster?.preferHighest ?? false,
-      staysPut: () => bulletin.wasAskedToLead(member.term),
-      onYield: () => loop.received(),
+      leadsByRequest: () => reports.wasTransferTarget(member.term),
+      onLeaseReleased: () => loop.received(),
       onLeading: (leads) => {
-        lives.onLeadershipChange(leads, (id, nonce) => network?.transport.isHere(id, nonce) ?? false)
-        if (!leads) transfers?.only(null)
+        incarnations.onLeadershipChange(leads, (id, nonce) => network?.transport.isConnected(id, nonce) ?? false)
+        if (!leads) transfers?.retainOnly(null)
       },
       onConfState: (confState, entry) => configured(parts, confState, entry),
     },
     monotonicMs(),
   )
-  const desk = newMembershipController(opened, () => parts)
+  const controller = newMembershipController(opened, () => parts)
   const transfers = network === null ? null : newTransfers(opened, network, member, loop)
   const control = new Control(options.control)
-  const relaying = new Relaying(options.relays, network, { id: identity.memberId, incarnation })
-  const parts: Parts = {
-    ...{ ...opened, loop, incarnation, keepaliveMs, missed, control, store, swarm, members, roster },
-    ...{ feed, member, desk, bulletin, lives, transfers, relaying, born },
+  const relay = new WebSocketRelay(options.relays, network, { id: identity.memberId, incarnation })
+  const parts: ReplicaComponents = {
+    ...{ ...opened, loop, incarnation, keepaliveMs, maxMissedKeepalives, control, store, swarm, members, roster },
+    ...{ feed, member, controller, reports, incarnations, transfers, relay, isBootstrapped },
   }
   if (network !== null) connect(parts, network)
   return parts
 }
 
 const newFeed = (
-  { options, identity }: Opened,
+  { options, identity }: OpenedReplica,
   incarnation: number,
   swarm: SwarmMachine,
-  born: () => boolean,
+  isBootstrapped: () => boolean,
 ): RingFeed =>
   new RingFeed({
     member: identity.memberId,
@@ -173,27 +173,27 @@ const newFeed = (
     now: monotonicMs,
     timeMs: () => swarm.timeMs,
     lastBatch: (from) => swarm.lastBatch(from),
-    birth: () => (born() ? null : bootstrapEntry(identity.birth as BootstrapRecord)),
+    pendingBootstrapEntry: () => (isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord)),
   })
 
 /** Creates the incarnation registry from this incarnation and the other members' persisted ones. */
-const newIncarnations = ({ identity, log }: Opened, incarnation: number): IncarnationRegistry => {
+const newIncarnations = ({ identity, log }: OpenedReplica, incarnation: number): IncarnationRegistry => {
   const nonce = randomBytes(8).toString('hex')
-  const life = { nonce, incarnation, began: log.began, lastIndex: log.lastIndex }
-  return new IncarnationRegistry(identity.memberId, life, log.lives)
+  const incarnationInfo = { nonce, incarnation, began: log.batchAtOpen, lastIndex: log.lastIndex }
+  return new IncarnationRegistry(identity.memberId, incarnationInfo, log.incarnations)
 }
 
 const newMemberReports = (
-  { options, identity, log, network }: Opened,
-  lives: IncarnationRegistry,
+  { options, identity, log, network }: OpenedReplica,
+  incarnations: IncarnationRegistry,
   member: () => Member<PendingRingBatch>,
 ): MemberReports =>
   new MemberReports({
     self: identity.memberId,
     others: () => member().others,
-    tell: (to, body) => network?.transport.keepalive(0, to, body),
-    told: (met) => network?.hear(met),
-    own: () => ({
+    send: (to, body) => network?.transport.keepalive(0, to, body),
+    onObservedAddress: (observed) => network?.recordAddress(observed),
+    ownReport: () => ({
       version: options.version ?? '',
       applied: member().replica.applied,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
@@ -201,60 +201,60 @@ const newMemberReports = (
       agrees: agreedClusterVersion(options),
       number: options.id ?? 0,
       met: (network?.moved() ?? []).slice(0, MAX_OBSERVED_ADDRESSES),
-      lives: lives.tell(log.synced),
+      lives: incarnations.toReport(log.syncedBatch),
     }),
   })
 
 const newRoster = (
-  { options, network }: Opened,
+  { options, network }: OpenedReplica,
   members: MembersMachine,
   store: Store,
-  bulletin: MemberReports,
+  reports: MemberReports,
 ): Roster =>
   new Roster({
     members,
-    draining: (id) => bulletin.of(id)?.draining === true,
-    level: () => store.level,
-    alone: network === null ? (options.id ?? 0) : 0,
+    draining: (id) => reports.of(id)?.draining === true,
+    clusterVersion: () => store.clusterVersion,
+    standaloneNumber: network === null ? (options.id ?? 0) : 0,
   })
 
 /** Returns the cluster version that this replica agrees to upgrade to, or 0 until it has run long enough. */
-const agreedClusterVersion = ({ raiseClusterVersionAfterMs = RAISE_LEVEL_AFTER_MS }: ReplicaOptions): number =>
+const agreedClusterVersion = ({ raiseClusterVersionAfterMs = RAISE_CLUSTER_VERSION_AFTER_MS }: ReplicaOptions): number =>
   performance.now() >= raiseClusterVersionAfterMs ? MAX_CLUSTER_VERSION : 0
 
-const newMembershipController = ({ identity }: Opened, parts: () => Parts): MembershipController =>
+const newMembershipController = ({ identity }: OpenedReplica, parts: () => ReplicaComponents): MembershipController =>
   new MembershipController({
     identity,
     view: () => viewOf(parts()),
-    level: () => parts().store.level,
+    clusterVersion: () => parts().store.clusterVersion,
     propose: (change) => parts().member.proposeConfChange(change),
     transfer: (to) => {
-      const { bulletin, member } = parts()
-      bulletin.moves(member.term, to, monotonicMs())
+      const { reports, member } = parts()
+      reports.announceTransfer(member.term, to, monotonicMs())
       return member.transfer(to, monotonicMs())
     },
-    changed: (sentence) => {
+    onChanged: (message) => {
       const { member } = parts()
-      member.events.add(monotonicMs(), 'members changed', member.term, 0, sentence)
+      member.events.add(monotonicMs(), 'members changed', member.term, 0, message)
     },
   })
 
 const newTransfers = (
-  { log }: Opened,
+  { log }: OpenedReplica,
   network: Network,
   member: Member<PendingRingBatch>,
-  loop: Loop,
-): Transfers => {
+  loop: LoopCallbacks,
+): SnapshotTransfers => {
   const { replica } = member
-  return new Transfers({
+  return new SnapshotTransfers({
     group: 0,
     log,
     transport: network.transport,
     now: monotonicMs,
-    breathe: () => new Promise((resolve) => setImmediate(resolve)),
+    yieldToEventLoop: () => new Promise((resolve) => setImmediate(resolve)),
     report: (to, ok) => loop.wake(() => member.reportSnapshot(to, ok)),
     pin: (index) => replica.snapshots.pin(index),
-    retake: () => void replica.snapshots.take(replica.applied, replica.confState).catch(() => {}),
+    retakeSnapshot: () => void replica.snapshots.take(replica.applied, replica.confState).catch(() => {}),
     term: () => replica.status.term,
     commit: () => replica.status.commit,
     install: (message, record) => loop.wake(() => member.stepSnapshot(message, record, monotonicMs())),
@@ -262,65 +262,65 @@ const newTransfers = (
 }
 
 /** Routes network events to the member from now on. */
-function connect(parts: Parts, network: Network): void {
-  const { identity, lives, member, members, bulletin, transfers, desk, loop, store } = parts
+function connect(parts: ReplicaComponents, network: Network): void {
+  const { identity, incarnations, member, members, reports, transfers, controller, loop, store } = parts
   const { replica } = member
   const { lastIndex } = parts.log
-  network.serve(identity.clusterId, identity.memberId, lives.life, {
+  network.serve(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
     frame: (frame) => {
-      if (parts.relaying.take(frame)) return
-      const report = bulletin.take(frame)
+      if (parts.relay.receive(frame)) return
+      const report = reports.receive(frame)
       if (report !== null) applyReportedIncarnations(parts, network, frame, report.lives)
       member.receive(frame, monotonicMs())
     },
     received: () => loop.wake(() => loop.received()),
     stamp: (to, stamp) => member.stamp(to, stamp),
     admit: (hello, rival) =>
-      admission(members.directory, replica.confState, replica.applied, hello) ??
-      admitIncarnation(lives, replica, hello, rival) ??
-      admitClusterVersion(member.peers, store.level, hello),
+      checkAdmission(members.directory, replica.confState, replica.applied, hello) ??
+      admitIncarnation(incarnations, replica, hello, rival) ??
+      admitClusterVersion(member.peers, store.clusterVersion, hello),
     connected: (id) => {
-      loop.unwelcome('')
+      loop.incarnationRejected('')
       loop.wake(() => member.connected(id))
     },
     started: (id) => {
-      bulletin.forget(id)
+      reports.forget(id)
       member.peerStarted(id)
     },
-    refused: (_id, refusal) => {
-      if (refusal.code === 'removed member') loop.removed(REMOVED_MESSAGE)
-      if (refusal.code === 'older life' || refusal.code === 'doubled') loop.unwelcome(refusal.sentence)
-      if (refusal.final === true) loop.wake(() => member.refuse(refusal.sentence))
+    refused: (_id, rejection) => {
+      if (rejection.code === 'removed member') loop.removed(REMOVED_MESSAGE)
+      if (rejection.code === 'older life' || rejection.code === 'doubled') loop.incarnationRejected(rejection.message)
+      if (rejection.final === true) loop.wake(() => member.rejectIncarnation(rejection.message))
     },
     stream: (begin) => transfers!.stream(begin),
-    question: (question) => desk.answer(question),
-    settled: () => replica.applied >= lastIndex,
-    standing: (reported) => lives.standing(reported),
+    onQuery: (query) => controller.handleQuery(query),
+    isReplayDone: () => replica.applied >= lastIndex,
+    incarnationState: (reported) => incarnations.incarnationState(reported),
     leader: () => replica.status.leader,
-    moved: (sentence) => parts.say({ kind: 'note', sentence }),
+    moved: (message) => parts.emit({ kind: 'note', message }),
   })
-  network.follow(members.directory, identity.memberId)
+  network.setDirectory(members.directory, identity.memberId)
 }
 
 /** Processes the incarnations in another member's status report. The leader's report is authoritative. */
 function applyReportedIncarnations(
-  parts: Parts,
+  parts: ReplicaComponents,
   network: Network,
   frame: Frame,
   reported: readonly KnownIncarnation[],
 ): void {
   const { leader, term } = parts.member.replica.status
   const byLeader = frame.from === leader && frame.term === term
-  for (const id of parts.lives.told(reported, byLeader ? { id: leader, term } : null))
-    network.transport.turnOut(id)
+  for (const id of parts.incarnations.mergeReport(reported, byLeader ? { id: leader, term } : null))
+    network.transport.disconnectIncoming(id)
 }
 
-function configured(parts: Parts, confState: ConfState, entry: Entry | null): void {
+function configured(parts: ReplicaComponents, confState: ConfState, entry: Entry | null): void {
   const { network, identity, members, roster, transfers, loop } = parts
   members.configured(confState, entry)
-  roster.rank()
-  transfers?.only(new Set(idsOf(confState)))
-  network?.follow(members.directory, identity.memberId)
+  roster.refresh()
+  transfers?.retainOnly(new Set(idsOf(confState)))
+  network?.setDirectory(members.directory, identity.memberId)
   if (entry !== null && !idsOf(confState).includes(identity.memberId)) loop.removed(REMOVED_MESSAGE)
 }
 

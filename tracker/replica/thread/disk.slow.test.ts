@@ -54,7 +54,7 @@ test('on a full disk the replica rejects changes, keeps serving, and recovers wh
     assert.ok(full.diskFull)
     assert.match(full.diskError, /full/)
     assert.ok(control.diskFull)
-    assert.ok(control.mayAnswer(1e15), 'refreshes are still served')
+    assert.ok(control.canServeReads(1e15), 'refreshes are still served')
     assert.equal(await handle.propose(new Uint8Array(16)), 'refused')
     rmSync(ballast)
     while ((await handle.status()).diskFull) await new Promise((resolve) => setImmediate(resolve))

@@ -45,9 +45,9 @@ export class FrontEnd {
     const out: number[][] = []
     for (let completed = 0; completed < count; ) {
       if (this.dead !== null) throw this.dead
-      this.outcomes.sleeping(true)
+      this.outcomes.setSleeping(true)
       if (!this.outcomes.available()) await Atomics.waitAsync(this.outcomes.control, 32, 1, 1000).value
-      this.outcomes.sleeping(false)
+      this.outcomes.setSleeping(false)
       while (this.outcomes.next()) {
         out.push([this.outcomes.first - from, this.outcomes.count, this.outcomes.outcome])
         completed += this.outcomes.count
@@ -75,7 +75,7 @@ export const started = async (
     fsync: 'always',
     memoryBytes: MEMORY,
     peerDetails: false,
-    birthSettings: DEFAULT_SETTINGS,
+    bootstrapSettings: DEFAULT_SETTINGS,
     control: buffer,
     producers: [front.buffers],
     lingerMs: 1,

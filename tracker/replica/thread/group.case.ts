@@ -30,7 +30,7 @@ export class Group {
   abandon(): void {
     for (const handle of this.handles) void handle.stop({ purge: false }).catch(() => {})
   }
-  async start(
+  async incarnation(
     i: number,
     voters: number,
     change: Partial<NonNullable<ReplicaOptions['cluster']>> = {},
@@ -45,7 +45,7 @@ export class Group {
       fsync: 'always',
       memoryBytes: MEMORY,
       peerDetails: false,
-      birthSettings: DEFAULT_SETTINGS,
+      bootstrapSettings: DEFAULT_SETTINGS,
       control,
       producers: [front.buffers],
       lingerMs: 1,
@@ -54,7 +54,7 @@ export class Group {
       controlAddress: `127.0.0.1:${i}`,
       // Long enough that changes do not time out on a busy machine.
       requestTimeoutMs: 60_000,
-      onNote: (reason) => this.notes.push(`r${i}: ${reason}`),
+      onStatus: (reason) => this.notes.push(`r${i}: ${reason}`),
       cluster: {
         address: address(i),
         host: '127.0.0.1',
@@ -64,9 +64,9 @@ export class Group {
         learner: false,
         networkKeys: [KEY],
         keepaliveMs: 300,
-        missed: 2,
+        maxMissedKeepalives: 2,
         maxVoters: 5,
-        promotes: true,
+        autoPromote: true,
         preferHighest: false,
         allowFaults: true,
         ...change,

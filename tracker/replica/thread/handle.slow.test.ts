@@ -17,7 +17,7 @@ test('acknowledged changes survive restarts and a snapshot', () =>
   withDir(async (dir) => {
     let { handle, front, control } = await started(dir)
     assert.equal(control.state, SERVING)
-    assert.ok(control.mayAnswer(1e15))
+    assert.ok(control.canServeReads(1e15))
     for (let i = 0; i < 10; i++)
       for (const [, , outcome] of await front.join(7, i * 20, 20)) assert.equal(outcome, APPLIED)
     assert.equal(seeders(handle, 7), 200)
@@ -86,7 +86,7 @@ test('proposed settings survive a restart', () =>
     assert.equal(await handle.propose(settingsEntry({ numwantDefault: 33 })), 'committed')
     assert.equal(readSettings(new Store(handle.store).control).numwantDefault, 33)
     await handle.stop({ purge: false })
-    ;({ handle } = await started(dir, { birthSettings: { ...DEFAULT_SETTINGS, numwantDefault: 1 } }))
+    ;({ handle } = await started(dir, { bootstrapSettings: { ...DEFAULT_SETTINGS, numwantDefault: 1 } }))
     assert.equal(readSettings(new Store(handle.store).control).numwantDefault, 33)
     await handle.stop({ purge: false })
   }))

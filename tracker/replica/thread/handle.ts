@@ -14,7 +14,7 @@ import { Store } from '../../swarm/table/store.ts'
 import { Control } from '../../threads/state.ts'
 import type {
   FailureKind,
-  OwnFault,
+  LocalFault,
   ReplicaCommandBody,
   ReplicaOptions,
   ReplicaResponses,
@@ -33,11 +33,11 @@ export type OpenOptions = ReplicaOptions & {
   /**
    * Receives progress messages, such as what startup is waiting for. '' means that it is no longer waiting.
    */
-  readonly onNote?: (sentence: string) => void
+  readonly onStatus?: (message: string) => void
   /** Source of network key updates. */
   readonly keys?: { follow(take: (keys: readonly string[]) => void): void }
   /** Source of updates to the addresses in the peers file. */
-  readonly introducers?: { follow(take: (addresses: readonly string[]) => void): void } | null
+  readonly seedAddresses?: { follow(take: (addresses: readonly string[]) => void): void } | null
   /** Source of replica certificate updates. */
   readonly certificates?: { follow(take: (pem: Pem) => void): void } | null
   /** Aborts a startup that is still waiting for other replicas. */
@@ -64,25 +64,25 @@ export interface ReplicaHandle {
   /** Returns the events after number `since`, oldest first. The last 1,000 are kept. */
   events(since: number): Promise<readonly TimelineEvent[]>
   /** Adds an audit event. With `everywhere`, it is replicated to the event logs of all members. */
-  note(detail: string, everywhere: boolean): void
+  note(detail: string, replicate: boolean): void
   /**
    * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns false
    * if the member is unknown or fault injection is disabled.
    */
   fault(member: number, fault: Fault | null): Promise<boolean>
   /** Injects a fault into this replica. Returns false if fault injection is disabled. */
-  ownFault(fault: OwnFault): Promise<boolean>
+  injectLocalFault(fault: LocalFault): Promise<boolean>
   /**
    * Starts or cancels draining. A draining replica keeps serving, but avoids leadership if another member can
    * lead. Resolves with a human-readable result.
    */
   drain(on: boolean): Promise<string>
   /** Takes a snapshot and streams it in chunks as a backup file, with the secret keys removed. */
-  save(): Promise<{ readonly totalBytes: number; readonly pieces: AsyncGenerator<Uint8Array> }>
+  backup(): Promise<{ readonly totalBytes: number; readonly pieces: AsyncGenerator<Uint8Array> }>
   /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
   removed(): string
   /** Returns the reason why another member rejects this incarnation, or '' if none does. */
-  unwelcome(): string
+  incarnationRejected(): string
   /** Stops the replica after committing the changes left in the rings. With `purge`, also deletes the log. */
   stop(options: { readonly purge: boolean }): Promise<void>
   /** Resolves when the replica first becomes able to serve announces. */
@@ -126,9 +126,9 @@ type PendingCommand = { readonly resolve: (value: never) => void; readonly rejec
  * leader. Rejects with ReplicaFailed.
  */
 export const openReplica = ({
-  onNote,
+  onStatus,
   keys,
-  introducers,
+  seedAddresses,
   certificates,
   signal,
   ...options
@@ -142,7 +142,7 @@ export const openReplica = ({
   let count = 0
   let stopping = false
   let failure: ReplicaFailed | null = null
-  const lastMessages = { note: '', removed: '', unwelcome: '' }
+  const lastMessages = { note: '', removed: '', incarnationRejected: '' }
   const failed = deferred<ReplicaFailed>()
   const serving = deferred<void>()
   const opened = deferred<ReplicaHandle>()
@@ -164,19 +164,19 @@ export const openReplica = ({
     snapshot: () => send({ kind: 'snapshot' }),
     members: (request) => send({ kind: 'members', request }),
     events: (since) => send({ kind: 'events', since }),
-    note: (detail, everywhere) => void send({ kind: 'note', detail, everywhere }).catch(() => {}),
+    note: (detail, replicate) => void send({ kind: 'note', detail, replicate }).catch(() => {}),
     fault: (member, fault) => send({ kind: 'fault', member, fault }),
-    ownFault: (fault) => {
-      control.goOn()
+    injectLocalFault: (fault) => {
+      control.resume()
       return send({ kind: 'own fault', fault })
     },
     drain: (on) => send({ kind: 'drain', on }),
-    save: () => streamBackup(send),
+    backup: () => streamBackup(send),
     removed: () => lastMessages.removed,
-    unwelcome: () => lastMessages.unwelcome,
+    incarnationRejected: () => lastMessages.incarnationRejected,
     stop: async ({ purge }) => {
       stopping = true
-      control.goOn()
+      control.resume()
       if (failure === null) await send({ kind: 'stop', purge })
       await ended.promise
     },
@@ -193,17 +193,17 @@ export const openReplica = ({
     if (event.kind === 'open' && signal?.aborted === true) stopEarly()
     else if (event.kind === 'open') opened.resolve(handle(event.store))
     else if (event.kind === 'serving') serving.resolve()
-    else if (event.kind === 'note' || event.kind === 'removed' || event.kind === 'unwelcome') {
-      lastMessages[event.kind] = event.sentence
-      onNote?.(event.sentence)
+    else if (event.kind === 'note' || event.kind === 'removed' || event.kind === 'incarnationRejected') {
+      lastMessages[event.kind] = event.message
+      onStatus?.(event.message)
     } else if (event.kind === 'failed') fail(new ReplicaFailed(event.failure, event.message, event.stack))
-    else if (event.kind === 'answer') pending.get(event.number)?.resolve(event.value as never)
+    else if (event.kind === 'response') pending.get(event.number)?.resolve(event.value as never)
     else pending.get(event.number)?.reject(new Error(event.message))
-    if (event.kind === 'answer' || event.kind === 'error') pending.delete(event.number)
+    if (event.kind === 'response' || event.kind === 'error') pending.delete(event.number)
   })
   signal?.addEventListener('abort', stopEarly)
   keys?.follow((now) => worker.postMessage({ kind: 'keys', number: 0, keys: now }))
-  introducers?.follow((now) => worker.postMessage({ kind: 'introducers', number: 0, introducers: now }))
+  seedAddresses?.follow((now) => worker.postMessage({ kind: 'seedAddresses', number: 0, seedAddresses: now }))
   certificates?.follow((now) => worker.postMessage({ kind: 'certificates', number: 0, pem: now }))
   worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
   worker.on('exit', (code) => {
@@ -226,10 +226,10 @@ type SendCommand = <K extends keyof ReplicaResponses>(
   command: Extract<ReplicaCommandBody, { kind: K }>,
 ) => Promise<ReplicaResponses[K]>
 
-async function streamBackup(send: SendCommand): ReturnType<ReplicaHandle['save']> {
-  const { id, totalBytes } = await send({ kind: 'save' })
-  const piece = () => send({ kind: 'piece', id })
-  return { totalBytes, pieces: chunksOf(piece, () => void send({ kind: 'unsave', id }).catch(() => {})) }
+async function streamBackup(send: SendCommand): ReturnType<ReplicaHandle['backup']> {
+  const { id, totalBytes } = await send({ kind: 'backup' })
+  const piece = () => send({ kind: 'backupChunk', id })
+  return { totalBytes, pieces: chunksOf(piece, () => void send({ kind: 'endBackup', id }).catch(() => {})) }
 }
 
 /** Yields backup chunks on demand, without read-ahead. A slow reader delays only its own backup. */

@@ -2,7 +2,7 @@
 // publishes the serving state to the front ends.
 
 import type { MessagePort } from 'node:worker_threads'
-import { type DriveStats, drive, newDriveStats } from '../event-loop.ts'
+import { type EventLoopStats, runEventLoop, newEventLoopStats } from '../event-loop.ts'
 import { encodeIdentity } from '../membership/bootstrap/decide.ts'
 import { IncarnationRejected } from '../directory/incarnations.ts'
 import { outgrownIndex } from '../../swarm/peers/torrent-index.ts'
@@ -10,7 +10,7 @@ import { monotonicMs, SERVING, STOPPING, WAITING } from '../../threads/state.ts'
 import { transferLeadershipForDrain } from './drain.ts'
 import { ReplicaShutdown } from './shutdown.ts'
 import { createCommandHandler } from './commands.ts'
-import { assemble, type Opened, type Parts } from './components.ts'
+import { createComponents, type OpenedReplica, type ReplicaComponents } from './components.ts'
 import { BackupStreams } from './backup.ts'
 import { Sleeper } from './sleeper.ts'
 import type { LoopState } from './status.ts'
@@ -28,82 +28,82 @@ const MIN_RELEASE_BYTES = 512 * 1024
  * Runs the member until it is stopped, then shuts down gracefully. Rejects on a Raft panic, a log failure or
  * a bug.
  */
-export async function runMember(opened: Opened, port: MessagePort): Promise<void> {
-  let running: Running | null = null
+export async function runMember(opened: OpenedReplica, port: MessagePort): Promise<void> {
+  let running: MainLoop | null = null
   const sleeper = new Sleeper()
-  const parts = await assemble(opened, {
+  const parts = await createComponents(opened, {
     wake: (what) => sleeper.wake(what),
     received: () => running?.publish(),
-    removed: (sentence) => running?.remove(sentence),
-    unwelcome: (sentence) => running?.avoid(sentence),
+    removed: (message) => running?.remove(message),
+    incarnationRejected: (message) => running?.onIncarnationRejected(message),
   })
-  running = new Running(parts, sleeper)
+  running = new MainLoop(parts, sleeper)
   await running.run(port)
 }
 
-class Running {
-  private readonly parts: Parts
+class MainLoop {
+  private readonly parts: ReplicaComponents
   private readonly sleeper: Sleeper
-  private readonly driven: DriveStats = newDriveStats()
-  private readonly saving: BackupStreams
-  private readonly ending: ReplicaShutdown
+  private readonly loopStats: EventLoopStats = newEventLoopStats()
+  private readonly backups: BackupStreams
+  private readonly shutdown: ReplicaShutdown
   private diskError = ''
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
-  private removedBecause = ''
+  private removalReason = ''
   /** The reason why another member rejects this incarnation, or ''. */
-  private rejectedBecause = ''
+  private rejectionReason = ''
   private served = false
   /** The cluster version stored in the data directory's identity record. */
   private storedClusterVersion: number
   private releasedBytes = MIN_RELEASE_BYTES - 1
   private nextMaintenanceMs = Number.NEGATIVE_INFINITY
 
-  constructor(parts: Parts, sleeper: Sleeper) {
+  constructor(parts: ReplicaComponents, sleeper: Sleeper) {
     this.parts = parts
     this.storedClusterVersion = parts.identity.version
     this.sleeper = sleeper
-    this.saving = new BackupStreams(parts)
-    this.ending = new ReplicaShutdown(parts, this.saving)
+    this.backups = new BackupStreams(parts)
+    this.shutdown = new ReplicaShutdown(parts, this.backups)
   }
 
   async run(port: MessagePort): Promise<void> {
-    const { parts, ending, saving } = this
-    const { member, log, say, store, lives, feed, control } = parts
-    const handleCommand = createCommandHandler({ parts, saving, ending, standing: () => this.standing() })
+    const { parts, shutdown, backups } = this
+    const { member, log, emit, store, incarnations, feed, control } = parts
+    const handleCommand = createCommandHandler({ parts, backups, shutdown, loopState: () => this.loopState() })
     port.on('message', (command) => {
       this.sleeper.wake(() => handleCommand(command))
-      if (ending.begun) this.publish()
+      if (shutdown.isStarted) this.publish()
     })
-    say({ kind: 'open', store: store.buffers })
+    emit({ kind: 'open', store: store.buffers })
     const flushing = setInterval(() => this.flush(), FLUSH_MS)
-    const housekeeping = setInterval(() => member.abandonLate(monotonicMs()), HOUSEKEEPING_MS)
-    await drive(
+    const housekeeping = setInterval(() => member.abandonTimedOut(monotonicMs()), HOUSEKEEPING_MS)
+    await runEventLoop(
       {
         member,
         log,
         now: monotonicMs,
-        between: (nowMs) => this.between(nowMs),
-        published: () => this.publish(),
+        beforeIteration: (nowMs) => this.beforeIteration(nowMs),
+        publishState: () => this.publish(),
         sleep: () =>
           this.sleeper.sleep(
             feed,
             control,
-            (nowMs) => this.due(nowMs),
-            (nowMs) => member.inRound(nowMs),
+            (nowMs) => this.nextDueMs(nowMs),
+            (nowMs) => member.isWaitingForRound(nowMs),
           ),
         pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
-        failing: (error) => {
+        onWriteError: (error) => {
           this.diskError = error?.message ?? ''
         },
-        ended: () => ending.may(),
+        shouldExit: () => shutdown.canFinish(),
       },
-      this.driven,
+      this.loopStats,
     ).catch((error: unknown) => this.onLoopError(error))
     clearInterval(flushing)
     clearInterval(housekeeping)
     // Persist recently accepted incarnations, so that they survive a full cluster restart.
-    await lives.save(log)
-    await ending.end()
+    await incarnations.save(log)
+    await shutdown.end()
     port.close()
   }
 
@@ -112,73 +112,73 @@ class Running {
    * this data directory fail too.
    */
   private async onLoopError(error: unknown): Promise<never> {
-    const { control, lives, log } = this.parts
+    const { control, incarnations, log } = this.parts
     if (error instanceof IncarnationRejected) {
       control.setState(STOPPING)
-      lives.condemn(error.message)
-      await lives.save(log)
+      incarnations.markRejected(error.message)
+      await incarnations.save(log)
     }
     throw error
   }
 
-  private standing(): LoopState {
-    const { diskError, removedBecause, driven } = this
-    return { diskError, removedBecause, driven }
+  private loopState(): LoopState {
+    const { diskError, removalReason, loopStats } = this
+    return { diskError, removalReason, loopStats }
   }
 
-  avoid(sentence: string): void {
-    if (sentence === this.rejectedBecause) return
-    this.rejectedBecause = sentence
-    this.parts.say({ kind: 'unwelcome', sentence })
+  onIncarnationRejected(message: string): void {
+    if (message === this.rejectionReason) return
+    this.rejectionReason = message
+    this.parts.emit({ kind: 'incarnationRejected', message })
   }
 
-  remove(sentence: string): void {
-    if (this.removedBecause !== '') return
-    this.removedBecause = sentence
+  remove(message: string): void {
+    if (this.removalReason !== '') return
+    this.removalReason = message
     this.parts.member.leave(monotonicMs())
-    this.parts.say({ kind: 'removed', sentence })
+    this.parts.emit({ kind: 'removed', message })
     this.publish()
   }
 
   /** Advances snapshot transfers, status reports and automatic membership changes between loop iterations. */
-  private between(nowMs: number): void {
-    const { transfers, desk, bulletin, member, lives, log } = this.parts
+  private beforeIteration(nowMs: number): void {
+    const { transfers, controller, reports, member, incarnations, log } = this.parts
     if (transfers === null) return
-    this.parts.network?.note()
-    if (transfers.due() <= nowMs) transfers.turn(nowMs)
+    this.parts.network?.reportMoves()
+    if (transfers.nextDueMs() <= nowMs) transfers.runOnce(nowMs)
     if (nowMs < this.nextMaintenanceMs) return
     this.nextMaintenanceMs = nowMs + MAINTENANCE_MS
-    this.parts.network?.look()
-    void this.parts.network?.seek(nowMs)
-    this.parts.relaying.look()
+    this.parts.network?.checkForChanges()
+    void this.parts.network?.searchForMembers(nowMs)
+    this.parts.relay.checkForChanges()
     // Report a newly accepted incarnation immediately, so that every member can detect a stale copy.
-    bulletin.tell(nowMs, lives.unsaved === 'now')
-    void lives.save(log)
-    if (!member.replica.leads) return
+    reports.send(nowMs, incarnations.unsaved === 'now')
+    void incarnations.save(log)
+    if (!member.replica.isLeader) return
     // If reelected while draining, transfer leadership again.
-    if (bulletin.draining && !member.transferring) void transferLeadershipForDrain(this.parts)
-    if (desk.due <= nowMs) void desk.turn(nowMs).catch(() => {})
+    if (reports.draining && !member.transferring) void transferLeadershipForDrain(this.parts)
+    if (controller.nextDueMs <= nowMs) void controller.runOnce(nowMs).catch(() => {})
   }
 
-  private due(nowMs: number): number {
+  private nextDueMs(nowMs: number): number {
     const { member, transfers } = this.parts
-    return Math.min(member.due(nowMs), transfers?.due() ?? Number.POSITIVE_INFINITY, this.ending.byMs)
+    return Math.min(member.nextDueMs(nowMs), transfers?.nextDueMs() ?? Number.POSITIVE_INFINITY, this.shutdown.deadlineMs)
   }
 
   /** Writes the lease and serving state that front ends check before responding. */
   publish(): void {
-    const { control, member, born, say } = this.parts
-    control.setReign(member.leases.reign.sinceMs, member.leaseUntilMs)
+    const { control, member, isBootstrapped, emit } = this.parts
+    control.setTenure(member.leases.tenure.sinceMs, member.leaseUntilMs)
     control.setLeaseUntil(member.leaseUntilMs)
-    const full = member.refusing || this.diskError !== ''
+    const full = member.rejectingChanges || this.diskError !== ''
     if (control.diskFull !== full) control.setDiskFull(full)
-    const serving = born() && !this.ending.begun && member.mayAnswer(monotonicMs())
+    const serving = isBootstrapped() && !this.shutdown.isStarted && member.canServeReads(monotonicMs())
     if (!serving) {
       if (control.state === SERVING) control.setState(WAITING)
       return
     }
     if (control.state !== STOPPING && control.state !== SERVING) control.setState(SERVING)
-    if (!this.served) say({ kind: 'serving' })
+    if (!this.served) emit({ kind: 'serving' })
     this.served = true
   }
 
@@ -199,10 +199,10 @@ class Running {
     void this.releaseMemory()
     if (log.failed !== null) return
     void log.flush().catch(() => {})
-    if (store.level <= this.storedClusterVersion) return
+    if (store.clusterVersion <= this.storedClusterVersion) return
     // Record the new cluster version, so that older program versions reject this data directory.
-    this.storedClusterVersion = store.level
-    void log.setIdentity(encodeIdentity({ ...identity, version: store.level })).catch(() => {
+    this.storedClusterVersion = store.clusterVersion
+    void log.setIdentity(encodeIdentity({ ...identity, version: store.clusterVersion })).catch(() => {
       this.storedClusterVersion = 0
     })
   }

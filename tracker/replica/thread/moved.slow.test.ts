@@ -27,13 +27,13 @@ const start = async (dir: string, name: string, named: ReadonlyMap<string, numbe
   const address = `127.0.0.1:${named.get(name)}`
   const handle = await openReplica({
     ...{ dataDir: join(dir, name), name, fsync: 'always', memoryBytes: MEMORY },
-    ...{ peerDetails: false, birthSettings: DEFAULT_SETTINGS, control, producers: [front.buffers] },
-    ...{ lingerMs: 1, snapshotLogBytes: 64 * 1024 * 1024, onNote: (note) => notes.push(note) },
+    ...{ peerDetails: false, bootstrapSettings: DEFAULT_SETTINGS, control, producers: [front.buffers] },
+    ...{ lingerMs: 1, snapshotLogBytes: 64 * 1024 * 1024, onStatus: (note) => notes.push(note) },
     cluster: {
       ...{ address, host: '127.0.0.1', replicaPort: named.get(name)! },
       initialMembers: [...named].map(([n, port]) => ({ name: n, address: `127.0.0.1:${port}` })),
-      ...{ join: null, learner: false, networkKeys: [KEY], keepaliveMs: 1000, missed: 2 },
-      ...{ maxVoters: 5, promotes: true, preferHighest: false, allowFaults: true },
+      ...{ join: null, learner: false, networkKeys: [KEY], keepaliveMs: 1000, maxMissedKeepalives: 2 },
+      ...{ maxVoters: 5, autoPromote: true, preferHighest: false, allowFaults: true },
     },
   })
   void handle.failed.then((error) => {
@@ -77,7 +77,7 @@ const waitUntilHealthy = async (all: ReadonlyMap<string, TestReplica>): Promise<
   for (const one of all.values())
     for (;;) {
       const { members, moved } = await one.handle.status()
-      const there = members.every((m) => m.self || m.way === 'connected')
+      const there = members.every((m) => m.self || m.connectionState === 'connected')
       if (there && moved.length === 0 && members.every((m) => m.address === expected.get(m.name))) break
     }
 }

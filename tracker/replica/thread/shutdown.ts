@@ -5,7 +5,7 @@
 import { leaveGroup } from '../membership/leave.ts'
 import { monotonicMs, STOPPING } from '../../threads/state.ts'
 import type { ReplicaCommand } from './common/messages.ts'
-import type { Parts } from './components.ts'
+import type { ReplicaComponents } from './components.ts'
 import type { BackupStreams } from './backup.ts'
 import { viewOf } from './view.ts'
 
@@ -13,34 +13,34 @@ import { viewOf } from './view.ts'
 const STOP_WAIT_MS = 3000
 const LEAVE_WAIT_MS = 20_000
 
-type Stop = { readonly number: number; readonly purge: boolean; byMs: number; moved: boolean; kept: string }
+type Stop = { readonly number: number; readonly purge: boolean; deadlineMs: number; moved: boolean; leaveError: string }
 
 export class ReplicaShutdown {
-  private readonly parts: Parts
-  private readonly saving: BackupStreams
+  private readonly parts: ReplicaComponents
+  private readonly backups: BackupStreams
   private stop: Stop | null = null
 
-  constructor(parts: Parts, saving: BackupStreams) {
+  constructor(parts: ReplicaComponents, backups: BackupStreams) {
     this.parts = parts
-    this.saving = saving
+    this.backups = backups
   }
 
-  get begun(): boolean {
+  get isStarted(): boolean {
     return this.stop !== null
   }
 
   /** Shutdown deadline in monotonic milliseconds, or Infinity if no stop was requested. */
-  get byMs(): number {
-    return this.stop?.byMs ?? Number.POSITIVE_INFINITY
+  get deadlineMs(): number {
+    return this.stop?.deadlineMs ?? Number.POSITIVE_INFINITY
   }
 
   begin({ number, purge }: Extract<ReplicaCommand, { kind: 'stop' }>): void {
     const { member, network } = this.parts
     const leaves = purge && member.others.length > 0 && network !== null
-    const stop = { number, purge, byMs: monotonicMs() + STOP_WAIT_MS, moved: false, kept: '' }
+    const stop = { number, purge, deadlineMs: monotonicMs() + STOP_WAIT_MS, moved: false, leaveError: '' }
     if (leaves) {
-      stop.byMs = monotonicMs() + LEAVE_WAIT_MS
-      stop.kept = 'timed out leaving the cluster'
+      stop.deadlineMs = monotonicMs() + LEAVE_WAIT_MS
+      stop.leaveError = 'timed out leaving the cluster'
       void this.leave(stop)
     }
     this.stop = stop
@@ -49,19 +49,19 @@ export class ReplicaShutdown {
   /** Removes this member from the cluster, which must happen before its data is deleted. */
   private async leave(stop: Stop): Promise<void> {
     const { parts } = this
-    const { identity, desk, loop } = parts
+    const { identity, controller, loop } = parts
     const network = parts.network!
-    stop.kept = await leaveGroup({
+    stop.leaveError = await leaveGroup({
       identity,
       view: () => viewOf(parts),
-      desk,
-      ask: (address, question) => network.ask(address, question),
+      controller,
+      query: (address, query) => network.query(address, query),
       now: monotonicMs,
       pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
-      untilMs: stop.byMs,
+      untilMs: stop.deadlineMs,
     })
     loop.wake(() => {
-      stop.byMs = monotonicMs() + STOP_WAIT_MS
+      stop.deadlineMs = monotonicMs() + STOP_WAIT_MS
       stop.moved = true
     })
   }
@@ -70,14 +70,14 @@ export class ReplicaShutdown {
    * Returns true if a requested shutdown can finish: any leadership transfer has ended and all accepted
    * changes have an outcome, or the deadline has passed. Starts the transfer if needed.
    */
-  may(): boolean {
+  canFinish(): boolean {
     const { stop } = this
     const { member, log, feed } = this.parts
     if (stop === null) return false
     const nowMs = monotonicMs()
-    if (nowMs >= stop.byMs || log.failed !== null) return true
-    if (stop.kept !== '' && !stop.moved) return false
-    if (!stop.moved && member.replica.leads && !member.replica.alone) {
+    if (nowMs >= stop.deadlineMs || log.failed !== null) return true
+    if (stop.leaveError !== '' && !stop.moved) return false
+    if (!stop.moved && member.replica.isLeader && !member.replica.isSoleVoter) {
       stop.moved = true
       void member.transfer(0, nowMs)
     }
@@ -87,18 +87,18 @@ export class ReplicaShutdown {
 
   async end(): Promise<void> {
     const stop = this.stop!
-    const { control, member, feed, transfers, log, say, network } = this.parts
+    const { control, member, feed, transfers, log, emit, network } = this.parts
     control.setState(STOPPING)
     member.replica.proposals.abandon()
-    feed.refuseWaiting()
-    feed.tell()
-    this.saving.stop()
+    feed.rejectWaiting()
+    feed.publishOutcomes()
+    this.backups.stop()
     await transfers?.stop()
     await network?.transport.close()
     await member.replica.snapshots.running
-    await (stop.purge && stop.kept === '' ? log.purge() : log.close())
-    if (stop.purge && stop.kept !== '')
-      say({ kind: 'error', number: stop.number, message: `the replica stopped, but its data was not deleted: ${stop.kept}` })
-    else say({ kind: 'answer', number: stop.number, value: undefined })
+    await (stop.purge && stop.leaveError === '' ? log.purge() : log.close())
+    if (stop.purge && stop.leaveError !== '')
+      emit({ kind: 'error', number: stop.number, message: `the replica stopped, but its data was not deleted: ${stop.leaveError}` })
+    else emit({ kind: 'response', number: stop.number, value: undefined })
   }
 }

@@ -9,7 +9,7 @@ import { Sleeper } from './sleeper.ts'
 /** Creates a fake feed. `arrive` submits a change as a front end would. */
 function setUp() {
   const control = new Control(controlBuffer())
-  const feed = { changes: 0, waiting: () => feed.changes > 0 }
+  const feed = { changes: 0, hasWaitingChanges: () => feed.changes > 0 }
   const arrive = (): void => {
     feed.changes++
     control.wakeReplica()

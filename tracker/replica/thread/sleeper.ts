@@ -2,14 +2,14 @@
 
 import { type Control, monotonicMs } from '../../threads/state.ts'
 import type { RingFeed } from './changes/feed.ts'
-import type { Loop } from './components.ts'
+import type { LoopCallbacks } from './components.ts'
 
 const MAX_SLEEP_MS = 1000
 
 export class Sleeper {
   private wakeUp: (() => void) | null = null
 
-  readonly wake: Loop['wake'] = (what) => {
+  readonly wake: LoopCallbacks['wake'] = (what) => {
     const done = what()
     this.wakeUp?.()
     return done
@@ -21,21 +21,21 @@ export class Sleeper {
    * wake the thread needlessly.
    */
   async sleep(
-    feed: Pick<RingFeed, 'waiting'>,
-    control: Pick<Control, 'sleepReplica' | 'replicaAwake'>,
+    feed: Pick<RingFeed, 'hasWaitingChanges'>,
+    control: Pick<Control, 'sleepReplica' | 'clearReplicaSleepFlag'>,
     due: (nowMs: number) => number,
-    inRound: (nowMs: number) => boolean = () => false,
+    isWaitingForRound: (nowMs: number) => boolean = () => false,
   ): Promise<void> {
     // Check this before calling `due`: the deadline then covers what is waiting now, and later changes end
     // the sleep. In the opposite order, a change that arrives in between would wait for the next heartbeat.
-    const waits = feed.waiting()
+    const waits = feed.hasWaitingChanges()
     const nowMs = monotonicMs()
     const ms = Math.min(due(nowMs) - nowMs, MAX_SLEEP_MS)
     if (ms <= 0) return
     const woken = new Promise<void>((resolve) => {
       this.wakeUp = resolve
     })
-    if (waits || inRound(nowMs)) {
+    if (waits || isWaitingForRound(nowMs)) {
       const timer = setTimeout(() => this.wakeUp?.(), Math.max(1, ms))
       await woken
       clearTimeout(timer)
@@ -43,7 +43,7 @@ export class Sleeper {
     }
     const slept = control.sleepReplica(ms)
     // Check again: a producer that published before the sleep flag was set did not send a wakeup.
-    if (slept.async && !feed.waiting()) await Promise.race([slept.value, woken])
-    control.replicaAwake()
+    if (slept.async && !feed.hasWaitingChanges()) await Promise.race([slept.value, woken])
+    control.clearReplicaSleepFlag()
   }
 }

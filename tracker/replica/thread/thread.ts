@@ -10,18 +10,18 @@ import { NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
 import { loadCore, RaftPanic } from '@skep/raft'
 import { type FolderError, folderError } from '../../admin/keys/data-dir.ts'
 import type { BootstrapRecord as BirthRecord } from '../../swarm/entries/entry.ts'
-import { LevelUnknown, MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
+import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocate, type Limits, limitsFor } from '../../swarm/table/layout.ts'
 import { IncarnationRejected } from '../directory/incarnations.ts'
 import { levelDisk } from '../log/leveldb.ts'
-import { LogDamaged, LogFormat, LogLocked, type LogStore, LogWriteFailed } from '../log/log.ts'
+import { LogDamaged, LogFormatUnsupported, LogLocked, type LogStore, LogWriteFailed } from '../log/log.ts'
 import { DiskDelay, withDiskDelay } from '../log/slow.ts'
 import { openLog } from '../log/store.ts'
 import { type Identity, IdentityTooNew } from '../membership/bootstrap/decide.ts'
 import { Bootstrap, BootstrapError, BootstrapStopped, firstDirectory } from '../membership/bootstrap/flow.ts'
 import { pskOf } from '../transport/auth/psk.ts'
 import type { Certificates } from '../transport/auth/security.ts'
-import { loadOf } from './changes/restore.ts'
+import { createRestoreStep } from './changes/restore.ts'
 import type {
   ClusterOptions,
   FailureKind,
@@ -34,7 +34,7 @@ import { runMember } from './main-loop.ts'
 
 const options = workerData as ReplicaOptions
 const port = parentPort!
-const say = (event: ReplicaThreadEvent): void => port.postMessage(event)
+const emit = (event: ReplicaThreadEvent): void => port.postMessage(event)
 
 /** Memory limit of the Raft core, at which Go collects garbage. The core caches 4 MiB of the log. */
 const CORE_BYTES = 32 * 1024 * 1024
@@ -46,10 +46,10 @@ const main = async (): Promise<void> => {
     // Thread naming works only on Linux and is optional.
   }
   port.on('message', handleEarlyCommand)
-  const slowness = new DiskDelay()
-  const log = await openLog(withDiskDelay(levelDisk(join(options.dataDir, 'replica')), slowness), {
+  const diskDelay = new DiskDelay()
+  const log = await openLog(withDiskDelay(levelDisk(join(options.dataDir, 'replica')), diskDelay), {
     group: 0,
-    loose: options.fsync === 'interval',
+    allowUnsyncedWrites: options.fsync === 'interval',
   })
   throwIfStopped()
   const { identity, network } = await establishIdentity(log)
@@ -58,7 +58,7 @@ const main = async (): Promise<void> => {
   throwIfStopped()
   const buffers = allocate((identity.birth as BirthRecord).limits, process.arch === 'x64')
   const directory = firstDirectory(identity)
-  await runMember({ options, say, log, slowness, core, identity, directory, buffers, network }, port)
+  await runMember({ options, emit, log, diskDelay, core, identity, directory, buffers, network }, port)
 }
 
 /** The active network keys. */
@@ -68,7 +68,7 @@ let keys = (options.cluster?.networkKeys ?? []).map(pskOf)
 let pem = options.cluster?.certificates?.pem
 
 /** The current addresses from `--peers-file`, or null if there is no such file. */
-let introducers = options.cluster?.introducers ?? null
+let seedAddresses = options.cluster?.seedAddresses ?? null
 
 /** Aborted by a stop command during startup. The current step ends and the remaining ones are skipped. */
 const stopped = new AbortController()
@@ -76,7 +76,7 @@ const handleEarlyCommand = (command: ReplicaCommand): void => {
   if (command.kind === 'stop') stopped.abort()
   if (command.kind === 'keys') keys = command.keys.map(pskOf)
   if (command.kind === 'certificates') pem = command.pem
-  if (command.kind === 'introducers') introducers = command.introducers
+  if (command.kind === 'seedAddresses') seedAddresses = command.seedAddresses
 }
 const throwIfStopped = (): void => {
   if (stopped.signal.aborted) throw new BootstrapStopped('the replica was stopped during startup')
@@ -95,17 +95,17 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
     address: cluster?.address ?? '',
     initialMembers: cluster?.initialMembers ?? [],
     join: cluster?.join ?? null,
-    introducers: () => introducers,
+    seedAddresses: () => seedAddresses,
     learner: cluster?.learner ?? false,
     ...(typeof options.id === 'number' ? { number: options.id } : {}),
-    ask: (address, question) => network!.ask(address, question),
+    query: (address, query) => network!.query(address, query),
     randomWord: () => randomBytes(4).readInt32LE(),
-    level: MAX_CLUSTER_VERSION,
-    birth: newBootstrapRecord,
-    refuses: (record) => capacityError((record as BirthRecord).limits),
-    load: options.restoreFrom ? loadOf(options.restoreFrom, options, log, capacityError) : null,
+    maxClusterVersion: MAX_CLUSTER_VERSION,
+    createBootstrapRecord: newBootstrapRecord,
+    checkCompatibility: (record) => capacityError((record as BirthRecord).limits),
+    restore: options.restoreFrom ? createRestoreStep(options.restoreFrom, options, log, capacityError) : null,
     pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
-    say: (sentence) => say({ kind: 'note', sentence }),
+    onStatus: (message) => emit({ kind: 'note', message }),
   })
   if (cluster !== undefined && cluster !== null) {
     network = new Network(
@@ -113,33 +113,33 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
       { keys: () => keys, certificates: certificatesOf(cluster) },
       options.name,
       MAX_CLUSTER_VERSION,
-      (question) => bootstrap.answer(question),
-      () => introducers ?? [],
+      (query) => bootstrap.handleQuery(query),
+      () => seedAddresses ?? [],
     )
     await network.transport.listen()
   }
   stopped.signal.addEventListener('abort', () => bootstrap.stop())
   const identity = await bootstrap.run()
-  say({ kind: 'note', sentence: '' })
+  emit({ kind: 'note', message: '' })
   return { identity, network }
 }
 
 const certificatesOf = ({ certificates, replicaPort }: ClusterOptions): Certificates | null => {
   if (certificates == null) return null
   const { port, required } = certificates
-  return { pem: () => pem!, port, distance: port - replicaPort, required }
+  return { pem: () => pem!, port, portOffset: port - replicaPort, required }
 }
 
-const newBootstrapRecord = (clusterId: string, level: number): BirthRecord => {
+const newBootstrapRecord = (clusterId: string, clusterVersion: number): BirthRecord => {
   const words = new Int32Array(new Uint8Array(randomBytes(28)).buffer)
   return {
     clusterId,
     hashSeed: words[0]!,
-    ...(level < 2 ? {} : { hashKey: [words[3]!, words[4]!, words[5]!, words[6]!] }),
+    ...(clusterVersion < 2 ? {} : { hashKey: [words[3]!, words[4]!, words[5]!, words[6]!] }),
     idKey: [words[1]!, words[2]!],
     limits: limitsFor(options.memoryBytes, options.peerDetails),
-    settings: options.birthSettings,
-    level,
+    settings: options.bootstrapSettings,
+    level: clusterVersion,
   }
 }
 
@@ -147,12 +147,12 @@ const newBootstrapRecord = (clusterId: string, level: number): BirthRecord => {
  * Returns an error message if `--memory` is too small for the cluster's bootstrap limits, or null. All
  * members apply the same entries, so all need that capacity.
  */
-const capacityError = (born: Limits): string | null => {
-  const available = limitsFor(options.memoryBytes, born.details, born.publications !== undefined)
+const capacityError = (required: Limits): string | null => {
+  const available = limitsFor(options.memoryBytes, required.details, required.publications !== undefined)
   for (const name of ['torrents', 'pages4', 'pages6'] as const)
-    if (available[name] < born[name])
+    if (available[name] < required[name])
       return (
-        `this cluster was bootstrapped with capacity for ${born.torrents} torrents and ${born.pages4 * 64} IPv4 peers; ` +
+        `this cluster was bootstrapped with capacity for ${required.torrents} torrents and ${required.pages4 * 64} IPv4 peers; ` +
         `--memory ${Math.floor(options.memoryBytes / 2 ** 20)}MiB is too small: use at least the value from bootstrap`
       )
   return null
@@ -164,9 +164,9 @@ const dataDirError = (error: unknown): FolderError =>
 const kindOf = (error: unknown): FailureKind => {
   if (error instanceof LogDamaged) return 'damaged'
   if (error instanceof LogLocked) return 'locked'
-  if (error instanceof LogFormat) return 'format'
+  if (error instanceof LogFormatUnsupported) return 'format'
   if (error instanceof BootstrapStopped) return 'stopped'
-  if (error instanceof BootstrapError || error instanceof IdentityTooNew || error instanceof LevelUnknown)
+  if (error instanceof BootstrapError || error instanceof IdentityTooNew || error instanceof ClusterVersionUnsupported)
     return 'refused'
   if (error instanceof IncarnationRejected) return 'copy'
   if (error instanceof RaftPanic) return 'panic'
@@ -182,7 +182,7 @@ const failed = (error: unknown): void => {
   const failure = kindOf(error)
   const message =
     failure === 'full' || failure === 'forbidden' ? dataDirError(error).message : originalMessage
-  say({ kind: 'failed', failure, message, ...(stack === undefined ? {} : { stack }) })
+  emit({ kind: 'failed', failure, message, ...(stack === undefined ? {} : { stack }) })
   port.close()
   // Let the message go out, then exit so that nothing else runs on inconsistent state.
   setImmediate(() => process.exit(1))

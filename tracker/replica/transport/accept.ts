@@ -7,29 +7,29 @@ import type { Server, Socket } from 'node:net'
 import { type MemberName, nameMismatchMessage, namesMatchMember } from './auth/certificates.ts'
 import { HANDSHAKE_TIMEOUT_MS } from './dial.ts'
 import {
-  ANSWER,
+  RESPONSE,
   type Frame,
   HEADER_BYTES,
   HELLO,
   MAX_FRAME_BYTES,
   PING,
   PONG,
-  QUESTION,
-  REFUSED,
+  QUERY,
+  REJECTED,
   STREAM_BEGIN,
   STREAM_CHUNK,
   STREAM_END,
   WELCOME,
 } from './frames/frame.ts'
 import { decodeHello, decodeRejection, encodeRejection, type Hello, type Rejection } from './frames/frame-body.ts'
-import { listenerOf, type Opened, type PortAuth } from './listener.ts'
+import { createListener, type ConnectionAuth, type PortAuth } from './listener.ts'
 import type { FrameWriter } from './frame-writer.ts'
 import type { RejectionLog } from './rejections.ts'
 import { CA_REMOVAL_GRACE_MS, isCredentialActive, type Security } from './auth/security.ts'
 import { KnownNetworks, networkOf } from './handshake-limits.ts'
 import { IncomingStreams } from './stream.ts'
 import { CHANNELS, type CompetingIncarnation, type StreamBegin, type StreamSink } from './frames/types.ts'
-import { type Counters, newCounters, Wire } from './connection.ts'
+import { type Counters, newCounters, FramedConnection } from './connection.ts'
 
 /** Maximum size of the queued responses on an accepted connection. */
 const MAX_RESPONSE_BYTES = 4 * 1024 * 1024
@@ -40,16 +40,16 @@ const MAX_AUTHENTICATED_NETWORKS = 256
 
 export type AcceptOptions = {
   readonly security: Security
-  readonly refusals: RejectionLog
-  readonly pen: FrameWriter
+  readonly rejections: RejectionLog
+  readonly writer: FrameWriter
   readonly now: () => number
   /** Returns a known member's traffic counters, or null for an unknown one. */
   readonly countersOf: (member: number) => Counters | null
   readonly admit: (hello: Hello, rival: CompetingIncarnation | null) => Rejection | null
   /** Returns a known member's name and host, or null for an unknown one. */
-  readonly whoIs: (member: number) => MemberName | null
+  readonly memberNameOf: (member: number) => MemberName | null
   /** An incarnation that has been silent for longer does not conflict with a new one. */
-  readonly deadMs: number
+  readonly deadAfterMs: number
   /**
    * Called when a new incarnation of a member connects. `from` is its IP address, or '' if the socket is
    * already closed.
@@ -60,24 +60,24 @@ export type AcceptOptions = {
    */
   readonly frame: (frame: Frame) => void
   readonly received: () => void
-  readonly turnedAway: (from: string, sentence: string) => void
+  readonly onIncomingRejected: (from: string, message: string) => void
   readonly stream: (begin: StreamBegin) => StreamSink | Rejection
-  readonly question: (question: Uint8Array) => Promise<Uint8Array>
+  readonly onQuery: (query: Uint8Array) => Promise<Uint8Array>
 }
 
 type Accepted = {
-  readonly wire: Wire
-  readonly how: Opened
+  readonly wire: FramedConnection
+  readonly auth: ConnectionAuth
   /** Time since which this connection's credentials are no longer trusted, or Infinity. */
-  forsakenMs: number
+  untrustedSinceMs: number
   hello: Hello | null
   streams: IncomingStreams | null
   /**
    * Nonce of the competing incarnation for which this connection was pinged. `aliveFor` is set to it when the
    * pong arrives.
    */
-  askedFor: string
-  aliveFor: string
+  pingedForNonce: string
+  aliveForNonce: string
 }
 
 export class Acceptor {
@@ -98,12 +98,12 @@ export class Acceptor {
 
   constructor(options: AcceptOptions) {
     this.o = options
-    this.servers = authMethodsOf(options.security).map((takes) =>
-      listenerOf({
-        takes,
+    this.servers = authMethodsOf(options.security).map((authMethod) =>
+      createListener({
+        authMethod,
         isKnown: (network) => this.memberNetworks.has(network) || this.authenticatedNetworks.has(network),
-        opened: (socket, how) => this.open(socket, how),
-        refused: (from, failure) => this.recordRejection({ from, ...failure }),
+        opened: (socket, auth) => this.open(socket, auth),
+        rejected: (from, failure) => this.recordRejection({ from, ...failure }),
       }),
     )
   }
@@ -112,13 +112,13 @@ export class Acceptor {
    * Sets the members' hosts, which unauthenticated connections from elsewhere cannot crowd out. A host name
    * counts only after it has been reached.
    */
-  expect(hosts: readonly string[]): void {
+  setMemberHosts(hosts: readonly string[]): void {
     this.memberNetworks = new Set(hosts.map(networkOf))
   }
 
   /** Records an address at which a member has authenticated. */
-  reached(address: string): void {
-    if (address !== '') this.authenticatedNetworks.proved(address)
+  recordAuthenticated(address: string): void {
+    if (address !== '') this.authenticatedNetworks.add(address)
   }
 
   /** Closes all connections accepted from `member`. */
@@ -126,19 +126,19 @@ export class Acceptor {
     for (const a of [...this.all]) if (a.hello?.from === member) a.wire.close(reason)
   }
 
-  isHere(member: number, nonce: string): boolean {
+  isConnected(member: number, nonce: string): boolean {
     return [...this.all].some(({ hello }) => hello?.from === member && hello.life?.nonce === nonce)
   }
 
   sweep(nowMs: number): void {
     for (const a of [...this.all]) {
-      a.forsakenMs = isCredentialActive(this.o.security, a.how.proof)
+      a.untrustedSinceMs = isCredentialActive(this.o.security, a.auth.credential)
         ? Number.POSITIVE_INFINITY
-        : Math.min(a.forsakenMs, nowMs)
-      const forMs = nowMs - a.forsakenMs
-      if (forMs >= 0 && a.how.names === null) a.wire.close('the network key of the connection was removed')
+        : Math.min(a.untrustedSinceMs, nowMs)
+      const forMs = nowMs - a.untrustedSinceMs
+      if (forMs >= 0 && a.auth.names === null) a.wire.close('the network key of the connection was removed')
       else if (forMs >= CA_REMOVAL_GRACE_MS) a.wire.close('the CA of the peer certificate is no longer trusted')
-      else if (!a.wire.holdsReading && nowMs - a.wire.heardMs > IDLE_TIMEOUT_MS)
+      else if (!a.wire.isReadPaused && nowMs - a.wire.lastContactMs > IDLE_TIMEOUT_MS)
         a.wire.close('idle timeout')
     }
   }
@@ -150,13 +150,13 @@ export class Acceptor {
     await Promise.all(closed)
   }
 
-  private open(socket: Socket, how: Opened): void {
+  private open(socket: Socket, auth: ConnectionAuth): void {
     // The handshake finished after `close`, so nothing else would close this socket.
     if (this.closing) return void socket.destroy()
     const from = socket.remoteAddress ?? 'somebody'
-    this.reached(socket.remoteAddress ?? '')
-    const wire = new Wire(socket, MAX_RESPONSE_BYTES, newCounters(), this.o.now, {
-      frame: (frame) => this.take(accepted, frame, from),
+    this.recordAuthenticated(socket.remoteAddress ?? '')
+    const wire = new FramedConnection(socket, MAX_RESPONSE_BYTES, newCounters(), this.o.now, {
+      frame: (frame) => this.receive(accepted, frame, from),
       read: () => {
         if (accepted.hello !== null) this.o.received()
       },
@@ -167,8 +167,8 @@ export class Acceptor {
       },
     })
     const accepted: Accepted = {
-      ...{ wire, how, forsakenMs: Number.POSITIVE_INFINITY },
-      ...{ hello: null, streams: null, askedFor: '', aliveFor: '' },
+      ...{ wire, auth, untrustedSinceMs: Number.POSITIVE_INFINITY },
+      ...{ hello: null, streams: null, pingedForNonce: '', aliveForNonce: '' },
     }
     const timer = setTimeout(() => {
       if (accepted.hello === null) wire.close('timed out waiting for the HELLO frame')
@@ -176,39 +176,39 @@ export class Acceptor {
     this.all.add(accepted)
   }
 
-  private take(a: Accepted, frame: Frame, from: string): Promise<void> | undefined {
+  private receive(a: Accepted, frame: Frame, from: string): Promise<void> | undefined {
     if (a.hello === null) {
-      if (frame.kind === QUESTION) return this.handleQuery(a, frame)
+      if (frame.kind === QUERY) return this.handleQuery(a, frame)
       this.handleHello(a, frame, from)
       return
     }
-    const { self } = this.o.pen
+    const { self } = this.o.writer
     if (frame.from !== a.hello.from || frame.to !== self.id) {
       a.wire.close('received a frame with the wrong sender or recipient')
       return
     }
     switch (frame.kind) {
       case PING:
-        this.o.pen.echo(a.wire, PONG, a.hello.from, frame.sentUs)
+        this.o.writer.writeEcho(a.wire, PONG, a.hello.from, frame.sentUs)
         return
       case PONG:
-        a.aliveFor = a.askedFor
+        a.aliveForNonce = a.pingedForNonce
         return
       case STREAM_BEGIN:
       case STREAM_CHUNK:
       case STREAM_END:
-        return this.inStream(a, frame)
+        return this.handleStreamFrame(a, frame)
       default:
         this.o.frame(frame)
         return
     }
   }
 
-  private inStream(a: Accepted, frame: Frame): Promise<void> | undefined {
-    const { pen, stream } = this.o
-    a.streams ??= new IncomingStreams(pen, () => a.wire, a.hello!.from, stream)
+  private handleStreamFrame(a: Accepted, frame: Frame): Promise<void> | undefined {
+    const { writer, stream } = this.o
+    a.streams ??= new IncomingStreams(writer, () => a.wire, a.hello!.from, stream)
     try {
-      return a.streams.take(frame)
+      return a.streams.receive(frame)
     } catch (error) {
       a.wire.close((error as Error).message)
       return
@@ -216,25 +216,25 @@ export class Acceptor {
   }
 
   private async handleQuery(a: Accepted, frame: Frame): Promise<void> {
-    const response = await this.o.question(Uint8Array.from(frame.body))
-    this.o.pen.plain(a.wire, ANSWER, frame.from, response.subarray(0, MAX_FRAME_BYTES - HEADER_BYTES))
+    const response = await this.o.onQuery(Uint8Array.from(frame.body))
+    this.o.writer.writeUnstamped(a.wire, RESPONSE, frame.from, response.subarray(0, MAX_FRAME_BYTES - HEADER_BYTES))
     a.wire.finish('answered')
   }
 
   private handleHello(a: Accepted, frame: Frame, from: string): void {
-    if (frame.kind === REFUSED) {
+    if (frame.kind === REJECTED) {
       this.handleCertificateRejected(a, frame, from)
       return
     }
     const hello = frame.kind === HELLO ? decodeHello(frame.body) : null
     const rejection: Rejection | null =
-      hello === null ? { code: 'malformed', sentence: 'the first frame is not a valid HELLO' } : this.checkHello(hello, a.how)
+      hello === null ? { code: 'malformed', message: 'the first frame is not a valid HELLO' } : this.checkHello(hello, a.auth)
     if (hello === null || rejection !== null) {
       const certificate = rejection!.code === 'certificate'
-      const sentence = certificate ? rejection!.sentence : `${nameOf(hello)}: ${rejection!.sentence}`
+      const message = certificate ? rejection!.message : `${nameOf(hello)}: ${rejection!.message}`
       if (!TRANSIENT_CODES.includes(rejection!.code))
-        this.recordRejection({ from, name: hello?.name, sentence, certificate })
-      this.o.pen.plain(a.wire, REFUSED, frame.from, encodeRejection(rejection!))
+        this.recordRejection({ from, name: hello?.name, message, certificate })
+      this.o.writer.writeUnstamped(a.wire, REJECTED, frame.from, encodeRejection(rejection!))
       a.wire.finish('refused')
       return
     }
@@ -247,39 +247,39 @@ export class Acceptor {
       return known?.incarnation === hello.incarnation && sameIncarnation(known, hello)
     })
     this.newest.set(key, { hello, accepted: a })
-    this.o.refusals.settled(from, hello.name, a.how.names === null ? 'key' : 'certificate')
+    this.o.rejections.clearFor(from, hello.name, a.auth.names === null ? 'key' : 'certificate')
     a.hello = hello
     a.wire.counters = this.o.countersOf(hello.from) ?? a.wire.counters
-    a.wire.allow(MAX_FRAME_BYTES - HEADER_BYTES)
+    a.wire.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
     if (isNewIncarnation) this.o.started(hello.from, hello.incarnation, a.wire.socket.remoteAddress ?? '')
-    this.o.pen.plain(a.wire, WELCOME, hello.from)
+    this.o.writer.writeUnstamped(a.wire, WELCOME, hello.from)
   }
 
   /**
    * Handles a client that rejects this replica's certificate: records its reason and closes the connection.
    */
   private handleCertificateRejected(a: Accepted, frame: Frame, from: string): void {
-    const { sentence = 'no reason given' } = decodeRejection(frame.body) ?? {}
-    this.recordRejection({ from, name: a.how.names?.[0]?.split('.')[0], sentence, certificate: true })
+    const { message = 'no reason given' } = decodeRejection(frame.body) ?? {}
+    this.recordRejection({ from, name: a.auth.names?.[0]?.split('.')[0], message, certificate: true })
     a.wire.close('the peer rejected the certificate of this replica')
   }
 
-  private checkHello(hello: Hello, { names }: Opened): Rejection | null {
-    const { self } = this.o.pen
-    const who = this.o.whoIs(hello.from) ?? { name: hello.name, host: hostOf(hello.address) }
+  private checkHello(hello: Hello, { names }: ConnectionAuth): Rejection | null {
+    const { self } = this.o.writer
+    const who = this.o.memberNameOf(hello.from) ?? { name: hello.name, host: hostOf(hello.address) }
     if (names !== null && !namesMatchMember(names, who))
-      return { code: 'certificate', sentence: nameMismatchMessage(names, who) }
+      return { code: 'certificate', message: nameMismatchMessage(names, who) }
     if (self.clusterId === '')
-      return { code: 'no cluster yet', sentence: `"${self.name}" does not belong to a cluster yet` }
+      return { code: 'no cluster yet', message: `"${self.name}" does not belong to a cluster yet` }
     if (hello.clusterId !== self.clusterId)
       return {
         code: 'wrong cluster',
-        sentence: `"${self.name}" belongs to cluster ${self.clusterId}, not to ${hello.clusterId || 'none'}`,
+        message: `"${self.name}" belongs to cluster ${self.clusterId}, not to ${hello.clusterId || 'none'}`,
       }
     if (hello.to !== self.id)
       return {
         code: 'wrong member',
-        sentence: `expected member ${hello.to} at this address, but found "${self.name}" (member ${self.id})`,
+        message: `expected member ${hello.to} at this address, but found "${self.name}" (member ${self.id})`,
       }
     const last = this.newest.get(`${hello.from} ${hello.channel}`)?.hello
     const older =
@@ -287,16 +287,16 @@ export class Acceptor {
       sameIncarnation(last, hello) &&
       (hello.incarnation < last.incarnation ||
         (hello.incarnation === last.incarnation && hello.dial <= last.dial))
-    if (older) return { code: 'superseded', sentence: 'a newer connection already exists' }
+    if (older) return { code: 'superseded', message: 'a newer connection already exists' }
     const nowMs = this.o.now()
-    const rivals = this.rivals(hello).filter((r) => nowMs - r.wire.heardMs <= this.o.deadMs)
+    const rivals = this.rivals(hello).filter((r) => nowMs - r.wire.lastContactMs <= this.o.deadAfterMs)
     const nonce = hello.life?.nonce ?? ''
-    const alive = rivals.some((r) => r.aliveFor === nonce)
+    const alive = rivals.some((r) => r.aliveForNonce === nonce)
     const rejection = this.o.admit(hello, rivals.length === 0 ? null : { alive })
     if (rejection?.code === 'held')
       for (const rival of rivals) {
-        rival.askedFor = nonce
-        this.o.pen.plain(rival.wire, PING, hello.from)
+        rival.pingedForNonce = nonce
+        this.o.writer.writeUnstamped(rival.wire, PING, hello.from)
       }
     return rejection
   }
@@ -308,8 +308,8 @@ export class Acceptor {
   }
 
   private recordRejection(dial: Parameters<RejectionLog['add']>[0]): void {
-    this.o.refusals.add(dial, this.o.now())
-    this.o.turnedAway(dial.from, dial.sentence)
+    this.o.rejections.add(dial, this.o.now())
+    this.o.onIncomingRejected(dial.from, dial.message)
   }
 }
 

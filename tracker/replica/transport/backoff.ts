@@ -8,13 +8,13 @@ const INITIAL_MS = 50
  */
 const MAX_MS = 1000
 /** Delay after a rejection, which usually needs an administrator to resolve. */
-const REFUSED_MS = 2000
+const REJECTED_MS = 2000
 
 /**
  * Returns the delay before the next dial. `failures` is the number of consecutive failures, at least 1.
  * `random`, in [0, 1), shortens the delay by up to half.
  */
 export const backoffMs = (failures: number, refused: boolean, random: number): number => {
-  const baseMs = refused ? REFUSED_MS : Math.min(MAX_MS, INITIAL_MS * 2 ** Math.min(failures - 1, 20))
+  const baseMs = refused ? REJECTED_MS : Math.min(MAX_MS, INITIAL_MS * 2 ** Math.min(failures - 1, 20))
   return baseMs * (1 - random / 2)
 }

@@ -26,7 +26,7 @@ export const newCounters = (): Counters => ({
   receivedBytes: 0,
 })
 
-export type WireEvents = {
+export type ConnectionEvents = {
   /**
    * Handles a frame. If it returns a promise, reading pauses until that resolves, and a rejection closes the
    * connection.
@@ -38,19 +38,19 @@ export type WireEvents = {
   readonly closed: (reason: string) => void
 }
 
-type Waiter = { readonly below: number; readonly resolve: () => void; readonly reject: (e: Error) => void }
+type Waiter = { readonly waitUntilBelow: number; readonly resolve: () => void; readonly reject: (e: Error) => void }
 
-export class Wire {
+export class FramedConnection {
   readonly socket: Socket
   counters: Counters
   /** Time of the last received data. `passedMs` is that of the last completed write. */
-  heardMs: number
-  passedMs: number
+  lastContactMs: number
+  lastWriteMs: number
   /** Injected delay for all writes. */
   delayMs = 0
   private readonly outbox: Outbox
   private readonly decoder = new FrameDecoder(MAX_HANDSHAKE_BODY_BYTES)
-  private readonly events: WireEvents
+  private readonly events: ConnectionEvents
   private readonly now: () => number
   private readonly delayed: CoalescedWrite[] = []
   private readonly waiters: Waiter[] = []
@@ -59,15 +59,15 @@ export class Wire {
   private paused = false
   private reason = ''
 
-  constructor(socket: Socket, limitBytes: number, counters: Counters, now: () => number, events: WireEvents) {
+  constructor(socket: Socket, limitBytes: number, counters: Counters, now: () => number, events: ConnectionEvents) {
     this.socket = socket
     this.counters = counters
     this.now = now
     this.events = events
     this.outbox = new Outbox(limitBytes)
-    this.heardMs = this.passedMs = now()
+    this.lastContactMs = this.lastWriteMs = now()
     socket.setNoDelay(true)
-    socket.on('data', (piece: Buffer) => this.take(piece))
+    socket.on('data', (piece: Buffer) => this.receive(piece))
     socket.on('error', (error) => this.close(error.message.trim()))
     socket.on('end', () => this.close('the peer closed the connection'))
     socket.on('close', () => this.close('the connection was closed'))
@@ -78,12 +78,12 @@ export class Wire {
   }
 
   /** True while reading is paused for a frame handler. */
-  get holdsReading(): boolean {
+  get isReadPaused(): boolean {
     return this.paused
   }
 
   /** Raises the maximum body size once the other side has identified itself. */
-  allow(bodyBytes: number): void {
+  setMaxBodyBytes(bodyBytes: number): void {
     this.decoder.maxBodyBytes = bodyBytes
   }
 
@@ -109,10 +109,10 @@ export class Wire {
   }
 
   /** Resolves when fewer than `bytes` are queued. Rejects if the connection closes. */
-  below(bytes: number): Promise<void> {
+  waitUntilBelow(bytes: number): Promise<void> {
     if (!this.open) return Promise.reject(new Error(this.reason))
     if (this.queuedBytes < bytes) return Promise.resolve()
-    return new Promise((resolve, reject) => this.waiters.push({ below: bytes, resolve, reject }))
+    return new Promise((resolve, reject) => this.waiters.push({ waitUntilBelow: bytes, resolve, reject }))
   }
 
   /** Closes the connection and discards queued frames. */
@@ -139,17 +139,17 @@ export class Wire {
     this.counters.sentBytes += batch.bytes.length
     this.socket.write(batch.bytes, () => {
       this.outbox.written(batch)
-      this.passedMs = this.now()
+      this.lastWriteMs = this.now()
       if (!this.open) return
       this.flush()
       for (let i = this.waiters.length - 1; i >= 0; i--)
-        if (this.queuedBytes < this.waiters[i]!.below) this.waiters.splice(i, 1)[0]!.resolve()
+        if (this.queuedBytes < this.waiters[i]!.waitUntilBelow) this.waiters.splice(i, 1)[0]!.resolve()
     })
   }
 
-  private take(piece: Buffer): void {
+  private receive(piece: Buffer): void {
     this.counters.receivedBytes += piece.length
-    this.heardMs = this.now()
+    this.lastContactMs = this.now()
     if (this.finishing) return
     this.decoder.push(piece)
     this.drain()
@@ -167,7 +167,7 @@ export class Wire {
       }
       if (!this.open || this.finishing) return
     }
-    if (decoder.fault !== null) this.close(`received a malformed frame: ${decoder.fault}`)
+    if (decoder.error !== null) this.close(`received a malformed frame: ${decoder.error}`)
     else this.events.read?.()
   }
 
@@ -182,7 +182,7 @@ export class Wire {
     }
     this.paused = false
     if (!this.open || this.finishing) return
-    this.heardMs = this.now()
+    this.lastContactMs = this.now()
     this.drain()
     if (!this.paused) this.socket.resume()
   }

@@ -8,8 +8,8 @@ import { test } from 'node:test'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { Random } from '@skep/testing/sim/random.ts'
 import { foreignCa, replicaPem } from '../thread/papers.case.ts'
-import { certifiedClient } from './auth/certificates.ts'
-import { clientTls, pskOf, pskRing } from './auth/psk.ts'
+import { certificateClientOptions } from './auth/certificates.ts'
+import { pskClientOptions, pskOf, parseKeyFile } from './auth/psk.ts'
 import { KEY, OTHER_KEY, ring, type TestMember, withMembers } from './frames/types.case.ts'
 
 /** Keeps a fixed number of connections open from `localAddress`, reopening each one that is closed. */
@@ -39,7 +39,7 @@ function flood(port: number, localAddress: string, count: number) {
 }
 
 const restarted = {
-  self: { clusterId: '0123456789abcdef0123456789abcdef', id: 2, name: 'r2', level: 1, incarnation: 2 },
+  self: { clusterId: '0123456789abcdef0123456789abcdef', id: 2, name: 'r2', maxClusterVersion: 1, incarnation: 2 },
 }
 
 test('600 idle connections do not lock out a restarted member', { timeout: 60_000 }, () =>
@@ -70,12 +70,12 @@ const dialTls = (port: number, options: object): TLSSocket => {
 }
 
 test('a saved TLS session is never resumed, before or after its key is removed', async () => {
-  let keys = pskRing(`${OTHER_KEY}\n${KEY}`)
+  let keys = parseKeyFile(`${OTHER_KEY}\n${KEY}`)
   await withMembers(
     [{ security: { keys: () => keys } }],
     async (a) => {
       const { port } = a!.address
-      const first = dialTls(port, clientTls(pskOf(KEY)))
+      const first = dialTls(port, pskClientOptions(pskOf(KEY)))
       const [session] = (await once(first, 'session')) as [Buffer]
       assert.ok(first.isSessionReused(), 'with the network key')
       const kept = [session, first.getSession()!]
@@ -94,7 +94,7 @@ test('a saved TLS session is never resumed, before or after its key is removed',
         }
       }
       await tried()
-      keys = pskRing(OTHER_KEY)
+      keys = parseKeyFile(OTHER_KEY)
       await tried()
     },
     true,
@@ -104,11 +104,11 @@ test('a saved TLS session is never resumed, before or after its key is removed',
 const connects = (a: TestMember): number => a.stateOf(2)!.connects
 
 test('removing a key locally closes the connections dialed with it, even if the other side still accepts it', async () => {
-  let mine = pskRing(`${OTHER_KEY}\n${KEY}`)
-  const its = pskRing(`${KEY}\n${OTHER_KEY}`)
+  let mine = parseKeyFile(`${OTHER_KEY}\n${KEY}`)
+  const its = parseKeyFile(`${KEY}\n${OTHER_KEY}`)
   await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a) => {
     const before = connects(a!)
-    mine = pskRing(KEY)
+    mine = parseKeyFile(KEY)
     await a!.until(() => connects(a!) >= before + 3)
   })
 })
@@ -118,15 +118,15 @@ test('random bytes, broken handshakes and foreign certificates do not disrupt th
 }, async () => {
   const certificates = (name: string) => {
     const pem = replicaPem(name)
-    return { ...ring(KEY), certificates: { pem: () => pem, port: 0, distance: 0, required: true } }
+    return { ...ring(KEY), certificates: { pem: () => pem, port: 0, portOffset: 0, required: true } }
   }
   await withMembers(
     [{ security: certificates('r1') }, { ...restarted, security: certificates('r2') }],
     async (a, b) => {
       const random = new Random(14)
       const { port } = a!.address
-      const clientHello = await firstBytes(certifiedClient(replicaPem('r2')))
-      const foreignClient = certifiedClient(replicaPem('r2', foreignCa))
+      const clientHello = await firstBytes(certificateClientOptions(replicaPem('r2')))
+      const foreignClient = certificateClientOptions(replicaPem('r2', foreignCa))
       const noise = (): Uint8Array => {
         const bytes = Uint8Array.from(clientHello.subarray(0, random.below(clientHello.length) + 1))
         for (let n = random.below(6); n > 0; n--) bytes[random.below(bytes.length)] = random.below(256)
@@ -151,8 +151,8 @@ test('random bytes, broken handshakes and foreign certificates do not disrupt th
       await Promise.all([a!.connected(2), b!.connected(1)])
       await all
       assert.deepEqual([a!.stateOf(2)!.state, b!.stateOf(1)!.state], ['connected', 'connected'])
-      assert.ok(a!.transport.refusedDials.length <= 16)
-      assert.deepEqual(a!.heard, [])
+      assert.ok(a!.transport.rejectedConnections.length <= 16)
+      assert.deepEqual(a!.receivedFrames, [])
     },
     true,
   )

@@ -3,23 +3,23 @@
 
 import { connect, type LookupFunction, type Socket } from 'node:net'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
-import { certifiedClient, type MemberName, rootOf, verifyPeerCertificate } from './auth/certificates.ts'
-import { refusedFrame } from './frames/frame-body.ts'
-import { clientTls, isWrongKey, usedPsk } from './auth/psk.ts'
-import type { DialFailure, DialRoute, Proof, Security } from './auth/security.ts'
+import { certificateClientOptions, type MemberName, rootOf, verifyPeerCertificate } from './auth/certificates.ts'
+import { rejectionFrame } from './frames/frame-body.ts'
+import { pskClientOptions, isWrongKey, usedPsk } from './auth/psk.ts'
+import type { DialFailure, DialRoute, CredentialId, Security } from './auth/security.ts'
 import type { Address } from './frames/types.ts'
 
 /** Time limit for a new connection to authenticate and identify itself. */
 export const HANDSHAKE_TIMEOUT_MS = 5000
 
 export type DialOptions = {
-  readonly way: DialRoute
+  readonly route: DialRoute
   readonly security: Security
   readonly lookup?: LookupFunction | undefined
   /** Name of the dialing replica. */
   readonly name?: string
   /** The expected member, or null for any. It can be verified only with certificates. */
-  readonly who?: MemberName | null
+  readonly expectedMember?: MemberName | null
 }
 
 /**
@@ -28,10 +28,10 @@ export type DialOptions = {
  */
 export const dial = (
   o: DialOptions,
-  opened: (socket: Socket, proof: Proof) => void,
+  opened: (socket: Socket, credential: CredentialId) => void,
   failed: (failure: DialFailure) => void,
 ): Socket => {
-  const { way } = o
+  const { route } = o
   let settled = false
   const once = (act: () => void): void => {
     if (settled) return
@@ -41,56 +41,56 @@ export const dial = (
   /** The error in the peer's certificate. It takes precedence over whatever ends the connection. */
   let certificateFailure: DialFailure | null = null
   const fail = (failure: DialFailure): void => once(() => failed(certificateFailure ?? failure))
-  const socket = socketTo(o)
-  socket.once(way.by === 'plain' ? 'connect' : 'secureConnect', () => {
-    if (way.by === 'plain') return once(() => opened(socket, ''))
-    if (way.by === 'certificate') return verifyPeer(socket as TLSSocket)
-    const { identity } = way.by
+  const socket = openSocket(o)
+  socket.once(route.auth === 'plain' ? 'connect' : 'secureConnect', () => {
+    if (route.auth === 'plain') return once(() => opened(socket, ''))
+    if (route.auth === 'certificate') return verifyPeer(socket as TLSSocket)
+    const { identity } = route.auth
     if (usedPsk(socket as TLSSocket)) return once(() => opened(socket, identity))
     socket.destroy()
-    fail({ wrongKey: true, sentence: 'the peer did not authenticate with the network key' })
+    fail({ wrongKey: true, message: 'the peer did not authenticate with the network key' })
   })
   const verifyPeer = (tlsSocket: TLSSocket): void => {
-    const sentence = verifyPeerCertificate(tlsSocket, o.who ?? null)
-    if (sentence === '') {
+    const message = verifyPeerCertificate(tlsSocket, o.expectedMember ?? null)
+    if (message === '') {
       once(() => opened(tlsSocket, rootOf(tlsSocket)))
       return
     }
-    const failure = { wrongKey: false, certificate: true, sentence }
+    const failure = { wrongKey: false, certificate: true, message }
     certificateFailure = failure
     // The peer may trust this replica, so tell it why its certificate was rejected.
-    tlsSocket.end(refusedFrame({ code: 'certificate', sentence }), () => fail(failure))
+    tlsSocket.end(rejectionFrame({ code: 'certificate', message }), () => fail(failure))
   }
-  socket.on('error', (error) => fail(failureOf(error, way)))
-  socket.on('close', () => fail({ wrongKey: false, sentence: 'the connection closed during the handshake' }))
+  socket.on('error', (error) => fail(failureOf(error, route)))
+  socket.on('close', () => fail({ wrongKey: false, message: 'the connection closed during the handshake' }))
   return socket
 }
 
-const socketTo = ({ way, security, lookup, name }: DialOptions): Socket => {
-  const { host, port } = way.address
+const openSocket = ({ route, security, lookup, name }: DialOptions): Socket => {
+  const { host, port } = route.address
   const to = { host, port, ...(lookup === undefined ? {} : { lookup }) }
-  if (way.by === 'plain' || security === 'plain') return connect(to)
-  if (way.by !== 'certificate') return tlsConnect({ ...to, ...clientTls(way.by, name) })
-  return tlsConnect({ ...to, ...certifiedClient(security.certificates!.pem()) })
+  if (route.auth === 'plain' || security === 'plain') return connect(to)
+  if (route.auth !== 'certificate') return tlsConnect({ ...to, ...pskClientOptions(route.auth, name) })
+  return tlsConnect({ ...to, ...certificateClientOptions(security.certificates!.pem()) })
 }
 
 export const codeOf = (error: Error): string => (error as NodeJS.ErrnoException).code ?? error.message
 
-const failureOf = (error: Error, { address, by }: DialRoute): DialFailure => {
+const failureOf = (error: Error, { address, auth }: DialRoute): DialFailure => {
   const at = addressText(address)
-  if (by === 'certificate' && isWrongKey(error))
+  if (auth === 'certificate' && isWrongKey(error))
     return {
       ...{ wrongKey: false, certificate: true, otherPort: true },
-      sentence: `${at} accepts only the network key, not certificates`,
+      message: `${at} accepts only the network key, not certificates`,
     }
-  if (isWrongKey(error)) return { wrongKey: true, sentence: 'wrong network key' }
+  if (isWrongKey(error)) return { wrongKey: true, message: 'wrong network key' }
   if (UNTRUSTED_CODES.test(codeOf(error)))
     return {
       wrongKey: false,
       certificate: true,
-      sentence: `${at} accepts only certificates, not the network key: set --replica-tls-cert, --replica-tls-key and --replica-tls-ca`,
+      message: `${at} accepts only certificates, not the network key: set --replica-tls-cert, --replica-tls-key and --replica-tls-ca`,
     }
-  return { wrongKey: false, sentence: describeDialError(codeOf(error), address) }
+  return { wrongKey: false, message: describeDialError(codeOf(error), address) }
 }
 
 /**

@@ -7,9 +7,9 @@ import { test } from 'node:test'
 import { createServer as createTlsServer, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
 import { backoffMs } from './backoff.ts'
-import { HELLO, PING, PONG, RAFT, REFUSED, WELCOME } from './frames/frame.ts'
+import { HELLO, PING, PONG, RAFT, REJECTED, WELCOME } from './frames/frame.ts'
 import { encodeHello, type Hello } from './frames/frame-body.ts'
-import { clientTls, pskOf, pskRing } from './auth/psk.ts'
+import { pskClientOptions, pskOf, parseKeyFile } from './auth/psk.ts'
 import {
   CLUSTER,
   KEY,
@@ -37,8 +37,8 @@ test('a wrong network key is rejected and reported on both sides', () =>
       )
       await b!.until(() => b!.events.length > 0)
       assert.equal(b!.events[0], 'rejected incoming: wrong network key')
-      assert.equal(b!.transport.refusedDials[0]!.sentence, 'wrong network key')
-      assert.equal(b!.transport.refusedDials[0]!.from, '127.0.0.1')
+      assert.equal(b!.transport.rejectedConnections[0]!.message, 'wrong network key')
+      assert.equal(b!.transport.rejectedConnections[0]!.from, '127.0.0.1')
     },
     true,
   ))
@@ -55,18 +55,18 @@ test('during a key rotation, members connect if they share at least one key', as
   for (const [i, j] of meet)
     await withMembers([{ security: rings[i]! }, { security: rings[j]! }], async (a, b) => {
       a!.transport.send(0, 2, message(MSG_APP, 1))
-      await b!.until(() => b!.heard.length === 1)
+      await b!.until(() => b!.receivedFrames.length === 1)
     })
 })
 
 test('a changed key takes effect at the next dial', async () => {
-  let keys = pskRing(OTHER_KEY)
+  let keys = parseKeyFile(OTHER_KEY)
   await withMembers(
     [{ security: { keys: () => keys }, random: () => 0.999 }, {}],
     async (a, b) => {
       dials(a!, b!)
       await b!.until(() => b!.events.includes('rejected incoming: wrong network key'))
-      keys = pskRing(KEY)
+      keys = parseKeyFile(KEY)
       await a!.connected(2)
     },
     true,
@@ -74,17 +74,17 @@ test('a changed key takes effect at the next dial', async () => {
 })
 
 test('removing a key closes its connections, which reconnect with the remaining key', async () => {
-  let mine = pskRing(`${OTHER_KEY}\n${KEY}`)
-  let its = pskRing(`${KEY}\n${OTHER_KEY}`)
+  let mine = parseKeyFile(`${OTHER_KEY}\n${KEY}`)
+  let its = parseKeyFile(`${KEY}\n${OTHER_KEY}`)
   await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a, b) => {
     // The connections use the old key, which is now replaced and removed everywhere.
-    mine = pskRing(`${KEY}\n${OTHER_KEY}`)
+    mine = parseKeyFile(`${KEY}\n${OTHER_KEY}`)
     const before = a!.stateOf(2)!.connects
-    its = pskRing(KEY)
-    mine = pskRing(KEY)
+    its = parseKeyFile(KEY)
+    mine = parseKeyFile(KEY)
     await a!.until(() => a!.stateOf(2)!.connects >= before + 3)
     a!.transport.send(0, 2, message(MSG_APP, 1))
-    await b!.until(() => b!.heard.length === 1)
+    await b!.until(() => b!.receivedFrames.length === 1)
   })
 })
 
@@ -102,7 +102,7 @@ test('plain TCP and TLS without the key are rejected', () =>
     const older = tlsConnect({
       port,
       host: '127.0.0.1',
-      ...clientTls(pskOf(KEY)),
+      ...pskClientOptions(pskOf(KEY)),
       ...{ minVersion: 'TLSv1.2', maxVersion: 'TLSv1.2' },
     })
     await new Promise<void>((resolve) => older.on('error', () => resolve()))
@@ -110,7 +110,7 @@ test('plain TCP and TLS without the key are rejected', () =>
 
 test('a wrong cluster, a wrong member and a removed member are each rejected with a specific message', async () => {
   const other = 'f'.repeat(32)
-  const self = { clusterId: CLUSTER, id: 1, name: 'r1', level: 1, incarnation: 1 }
+  const self = { clusterId: CLUSTER, id: 1, name: 'r1', maxClusterVersion: 1, incarnation: 1 }
   await withMembers(
     [{ self: { ...self, clusterId: other } }, {}],
     async (a, b) => {
@@ -129,7 +129,7 @@ test('a wrong cluster, a wrong member and a removed member are each rejected wit
       dials(a!, b!, { id: 7 })
       await a!.until(() => a!.stateOf(7)!.state === 'refused')
       assert.equal(a!.stateOf(7)!.detail, 'refused: expected member 7 at this address, but found "r2" (member 2)')
-      b!.admitted = (hello) => ({ code: 'removed member', sentence: `member ${hello.from} was removed` })
+      b!.admitted = (hello) => ({ code: 'removed member', message: `member ${hello.from} was removed` })
       dials(a!, b!)
       await a!.until(() => a!.events.at(-1) === 'refused by 2: removed member: member 1 was removed')
       assert.equal(a!.stateOf(2)!.detail, 'refused: member 1 was removed')
@@ -140,13 +140,13 @@ test('a wrong cluster, a wrong member and a removed member are each rejected wit
 
 test('a replica rejects all connections until it has bootstrapped, and does not warn about them', () =>
   withMembers(
-    [{}, { self: { clusterId: '', id: 2, name: 'r2', level: 1, incarnation: 1 } }],
+    [{}, { self: { clusterId: '', id: 2, name: 'r2', maxClusterVersion: 1, incarnation: 1 } }],
     async (a, b) => {
       dials(a!, b!)
       await a!.until(() => a!.events.some((e) => e.startsWith('refused by 2: no cluster yet')))
-      b!.transport.identify({ clusterId: CLUSTER, id: 2, name: 'r2', level: 1, incarnation: 1 })
+      b!.transport.identify({ clusterId: CLUSTER, id: 2, name: 'r2', maxClusterVersion: 1, incarnation: 1 })
       await a!.connected(2)
-      assert.deepEqual(b!.transport.refusedDials, [])
+      assert.deepEqual(b!.transport.rejectedConnections, [])
     },
     true,
   ))
@@ -162,7 +162,7 @@ test('a client that disconnects during the handshake causes no warning', () =>
       socket.resetAndDestroy()
       dials(a!, b!)
       await a!.connected(2)
-      assert.deepEqual(b!.transport.refusedDials, [])
+      assert.deepEqual(b!.transport.rejectedConnections, [])
     },
     true,
   ))
@@ -198,12 +198,12 @@ test('a frame before the hello, a wrong sender or an oversized hello closes the 
       const { port } = b!.address
       const early = await rawConnection(port)
       early.send(RAFT, 1, 2, message(MSG_APP, 1))
-      assert.deepEqual([await early.next(), await early.next()], [`${REFUSED} malformed`, 'closed'])
+      assert.deepEqual([await early.next(), await early.next()], [`${REJECTED} malformed`, 'closed'])
       const good = await rawConnection(port)
       good.send(HELLO, 1, 2, hello())
       assert.equal(await good.next(), `${WELCOME}`)
       good.send(RAFT, 1, 2, message(MSG_APP, 2))
-      await b!.until(() => b!.heard.length === 1)
+      await b!.until(() => b!.receivedFrames.length === 1)
       good.send(PING, 1, 2)
       assert.equal(await good.next(), `${PONG}`)
       good.send(RAFT, 3, 2, message(MSG_APP, 3))
@@ -211,7 +211,7 @@ test('a frame before the hello, a wrong sender or an oversized hello closes the 
       const long = await rawConnection(port)
       long.send(HELLO, 1, 2, new Uint8Array(70_000))
       assert.equal(await long.next(), 'closed')
-      assert.deepEqual(b!.heard, ['1: raft 0 3/2'])
+      assert.deepEqual(b!.receivedFrames, ['1: raft 0 3/2'])
     },
     true,
   ))
@@ -228,7 +228,7 @@ test("a member's newest connection closes older ones, whose frames are ignored",
         const late = await rawConnection(port)
         late.send(HELLO, 1, 2, hello(older))
         late.send(RAFT, 1, 2, message(MSG_APP, 1))
-        assert.equal(await late.next(), `${REFUSED} superseded`)
+        assert.equal(await late.next(), `${REJECTED} superseded`)
       }
       const other = await rawConnection(port)
       other.send(HELLO, 1, 2, hello({ channel: CONTROL }))
@@ -238,8 +238,8 @@ test("a member's newest connection closes older ones, whose frames are ignored",
       assert.equal(await restarted.next(), `${WELCOME}`)
       assert.equal(await old.next(), 'closed')
       restarted.send(RAFT, 1, 2, message(MSG_APP, 2))
-      await b!.until(() => b!.heard.length === 1)
-      assert.deepEqual(b!.heard, ['1: raft 0 3/2'])
+      await b!.until(() => b!.receivedFrames.length === 1)
+      assert.deepEqual(b!.receivedFrames, ['1: raft 0 3/2'])
       assert.deepEqual(b!.events, ['started 1 5', 'started 1 6'])
     },
     true,
@@ -251,29 +251,29 @@ test('a second incarnation is held while the first is pinged, rejected if that r
     async (_a, b) => {
       const { port } = b!.address
       b!.admitted = (_hello, rival) =>
-        rival === null ? null : { code: rival.alive ? 'doubled' : 'held', sentence: 'two' }
-      const life = (nonce: string) => ({ nonce, incarnation: 5, began: 9, lastIndex: 3 })
+        rival === null ? null : { code: rival.alive ? 'doubled' : 'held', message: 'two' }
+      const incarnationInfo = (nonce: string) => ({ nonce, incarnation: 5, began: 9, lastIndex: 3 })
       const original = await rawConnection(port)
-      original.send(HELLO, 1, 2, hello({ life: life('aa') }))
+      original.send(HELLO, 1, 2, hello({ life: incarnationInfo('aa') }))
       assert.equal(await original.next(), `${WELCOME}`)
       const connectCopy = async (): Promise<string> => {
         const copy = await rawConnection(port)
-        copy.send(HELLO, 1, 2, hello({ life: life('bb'), incarnation: 6 }))
+        copy.send(HELLO, 1, 2, hello({ life: incarnationInfo('bb'), incarnation: 6 }))
         return copy.next()
       }
-      assert.equal(await connectCopy(), `${REFUSED} held`)
+      assert.equal(await connectCopy(), `${REJECTED} held`)
       assert.equal(await original.next(), `${PING}`)
       original.send(PONG, 1, 2)
       original.send(PING, 1, 2)
       assert.equal(await original.next(), `${PONG}`)
-      assert.equal(await connectCopy(), `${REFUSED} doubled`)
+      assert.equal(await connectCopy(), `${REJECTED} doubled`)
       // A pong counts only for the copy that triggered the ping.
       const another = await rawConnection(port)
-      another.send(HELLO, 1, 2, hello({ life: life('cc'), incarnation: 6 }))
-      assert.equal(await another.next(), `${REFUSED} held`)
+      another.send(HELLO, 1, 2, hello({ life: incarnationInfo('cc'), incarnation: 6 }))
+      assert.equal(await another.next(), `${REJECTED} held`)
       // The original's frames are still delivered. Once it disconnects, the copy is admitted.
       original.send(RAFT, 1, 2, message(MSG_APP, 2))
-      await b!.until(() => b!.heard.length === 1)
+      await b!.until(() => b!.receivedFrames.length === 1)
       original.close()
       for (let response = ''; response !== `${WELCOME}`; ) response = await connectCopy()
       assert.deepEqual(
@@ -305,8 +305,8 @@ test('a server that presents a certificate instead of the key is not trusted', a
 })
 
 test('an empty key ring, or one with more than 8 keys, is rejected', () => {
-  assert.throws(() => pskRing('\n \n'), /no network key/)
-  assert.throws(() => pskRing('k\n'.repeat(9)), /8 are the most/)
+  assert.throws(() => parseKeyFile('\n \n'), /no network key/)
+  assert.throws(() => parseKeyFile('k\n'.repeat(9)), /8 are the most/)
 })
 
 test('a PSK identity is deterministic, differs per key and does not contain the key', () => {
@@ -315,7 +315,7 @@ test('a PSK identity is deterministic, differs per key and does not contain the 
   assert.notEqual(a.identity, b.identity)
   assert.notDeepEqual(a.key, b.key)
   assert.equal(a.identity.includes(a.key.toString('hex').slice(0, 8)), false)
-  assert.deepEqual(pskRing(` ${KEY} \r\n\n${OTHER_KEY}\n`), [a, b])
+  assert.deepEqual(parseKeyFile(` ${KEY} \r\n\n${OTHER_KEY}\n`), [a, b])
 })
 
 test('dial backoff doubles up to one second, with jitter, and is never zero', () => {

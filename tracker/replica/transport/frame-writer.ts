@@ -3,11 +3,11 @@
 
 import type { WireClock } from './frames/echo.ts'
 import { clusterDigest, type Head, newStamp } from './frames/frame.ts'
-import type { Receiver, Self } from './frames/types.ts'
-import type { Wire } from './connection.ts'
+import type { Receiver, LocalIdentity } from './frames/types.ts'
+import type { FramedConnection } from './connection.ts'
 
 /** The part of a connection that the writer uses. */
-export type FrameSink = Pick<Wire, 'push' | 'flush'>
+export type FrameSink = Pick<FramedConnection, 'push' | 'flush'>
 
 const EMPTY: Uint8Array = new Uint8Array(0)
 /** The stamp of frames that do not belong to a Raft group. */
@@ -19,7 +19,7 @@ export class FrameWriter {
   private readonly receiver: Pick<Receiver, 'stamp'>
   private readonly head: Head = {
     kind: 0,
-    level: 0,
+    maxClusterVersion: 0,
     clusterHigh: 0,
     clusterLow: 0,
     from: 0,
@@ -31,13 +31,13 @@ export class FrameWriter {
   private readonly pong = newStamp()
   private readonly written = new Set<FrameSink>()
   private flushing = false
-  self: Self
+  self: LocalIdentity
   /** Number of dials so far, to all members. It orders this incarnation's connections. */
   dials = 0
   /** This replica's certificate-only port, advertised in each hello, or 0 for none. */
   tlsPort = 0
 
-  constructor(self: Self, clock: WireClock, now: () => number, receiver: Pick<Receiver, 'stamp'>) {
+  constructor(self: LocalIdentity, clock: WireClock, now: () => number, receiver: Pick<Receiver, 'stamp'>) {
     this.self = self
     this.clock = clock
     this.now = now
@@ -45,28 +45,28 @@ export class FrameWriter {
     this.identify(self)
   }
 
-  identify(self: Self): void {
+  identify(self: LocalIdentity): void {
     const { high, low } = clusterDigest(self.clusterId)
     this.self = self
     this.head.clusterHigh = high
     this.head.clusterLow = low
     this.head.from = self.id
-    this.head.level = self.level
+    this.head.maxClusterVersion = self.maxClusterVersion
   }
 
   /** Writes a frame with the group's current Raft state. Returns false if the queue is full. */
-  stamped(wire: FrameSink, kind: number, group: number, to: number, body = EMPTY, prefix = EMPTY): boolean {
+  writeStamped(wire: FrameSink, kind: number, group: number, to: number, body = EMPTY, prefix = EMPTY): boolean {
     this.receiver.stamp(group, to, this.stamp)
     return this.push(wire, kind, group, to, this.stamp, body, prefix)
   }
 
   /** Writes a frame without Raft state, for connection control or streams. */
-  plain(wire: FrameSink, kind: number, to: number, body = EMPTY, prefix = EMPTY, group = 0): boolean {
+  writeUnstamped(wire: FrameSink, kind: number, to: number, body = EMPTY, prefix = EMPTY, group = 0): boolean {
     return this.push(wire, kind, group, to, BLANK, body, prefix)
   }
 
   /** Writes a frame that echoes the recipient's timestamp. */
-  echo(wire: FrameSink, kind: number, to: number, sentUs: number): boolean {
+  writeEcho(wire: FrameSink, kind: number, to: number, sentUs: number): boolean {
     this.pong.echoUs = sentUs
     return this.push(wire, kind, 0, to, this.pong, EMPTY, EMPTY)
   }

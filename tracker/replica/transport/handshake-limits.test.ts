@@ -5,18 +5,18 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { HandshakeLimiter, KnownNetworks, networkOf } from './handshake-limits.ts'
 
-const LIMITS = { most: 4, mostOfNetwork: 3, forMs: 60_000 }
+const LIMITS = { max: 4, maxPerNetwork: 3, timeoutMs: 60_000 }
 
 function setUp(known: readonly string[] = []) {
   const away: string[] = []
   const networks = new KnownNetworks(2)
-  for (const address of known) networks.proved(address)
+  for (const address of known) networks.add(address)
   const strangers = new HandshakeLimiter<string>(
     LIMITS,
     (who) => away.push(who),
     (network) => networks.has(network),
   )
-  return { away, strangers, come: (who: string, address: string) => strangers.came(who, address) }
+  return { away, strangers, come: (who: string, address: string) => strangers.add(who, address) }
 }
 
 test('an address over its limit loses its own oldest connection', () => {
@@ -24,7 +24,7 @@ test('an address over its limit loses its own oldest connection', () => {
   come('other', '10.0.0.2')
   for (const n of [1, 2, 3, 4, 5]) come(`a${n}`, '10.0.0.1')
   assert.deepEqual(away, ['a1', 'a2'])
-  strangers.left('a3')
+  strangers.remove('a3')
   come('a6', '10.0.0.1')
   assert.deepEqual(away, ['a1', 'a2'])
 })
@@ -51,11 +51,11 @@ test('a connection that does not authenticate in time is evicted', (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] })
   const evicted: string[] = []
   const strangers = new HandshakeLimiter<string>(
-    { ...LIMITS, forMs: 5 },
+    { ...LIMITS, timeoutMs: 5 },
     (who, reason) => void evicted.push(`${who} ${reason}`),
     () => false,
   )
-  strangers.came('slow', '10.0.0.1')
+  strangers.add('slow', '10.0.0.1')
   t.mock.timers.tick(4)
   assert.deepEqual(evicted, [])
   t.mock.timers.tick(1)
@@ -73,7 +73,7 @@ test('networkOf unmaps IPv4 addresses and groups IPv6 addresses by /64', () => {
 
 test('the least recently seen known network is evicted first', () => {
   const known = new KnownNetworks(2)
-  for (const address of ['10.0.0.1', '10.0.0.2', '10.0.0.1', '10.0.0.3']) known.proved(address)
+  for (const address of ['10.0.0.1', '10.0.0.2', '10.0.0.1', '10.0.0.3']) known.add(address)
   assert.deepEqual(
     ['10.0.0.1', '10.0.0.2', '10.0.0.3'].map((address) => known.has(address)),
     [true, false, true],

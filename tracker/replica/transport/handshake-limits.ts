@@ -8,15 +8,15 @@ export type HandshakeLimits = {
    * Maximum number of connections from unknown networks. Known networks have a separate pool of the same
    * size.
    */
-  readonly most: number
+  readonly max: number
   /** Maximum number of connections from one IPv4 address or IPv6 /64. */
-  readonly mostOfNetwork: number
+  readonly maxPerNetwork: number
   /** Time limit for authenticating. */
-  readonly forMs: number
+  readonly timeoutMs: number
 }
 
 /** Closes an evicted connection. 'crowded' means that a limit was exceeded, and 'late' that it timed out. */
-export type EvictConnection<T> = (connection: T, reason: 'crowded' | 'late') => void
+export type EvictConnection<T> = (connection: T, reason: 'limit' | 'timeout') => void
 
 type PendingHandshake = { readonly network: string; readonly known: boolean; readonly timer: NodeJS.Timeout }
 
@@ -38,47 +38,47 @@ export class HandshakeLimiter<T> {
     return this.pending.size
   }
 
-  came(connection: T, address: string): void {
+  add(connection: T, address: string): void {
     const network = networkOf(address)
     const known = this.isKnown(network)
-    const timer = setTimeout(() => this.evict(connection, 'late'), this.limits.forMs)
+    const timer = setTimeout(() => this.evict(connection, 'timeout'), this.limits.timeoutMs)
     timer.unref()
     this.pending.set(connection, { network, known, timer })
-    const { held, inKind } = this.held(known)
-    const heaviest = inKind > this.limits.most ? busiestNetwork(held) : network
-    if (inKind <= this.limits.most && held.get(network)! <= this.limits.mostOfNetwork) return
+    const { countByNetwork, total } = this.countByNetwork(known)
+    const busiest = total > this.limits.max ? busiestNetwork(countByNetwork) : network
+    if (total <= this.limits.max && countByNetwork.get(network)! <= this.limits.maxPerNetwork) return
     for (const [oldest, k] of this.pending)
-      if (k.known === known && k.network === heaviest) {
-        this.evict(oldest, 'crowded')
+      if (k.known === known && k.network === busiest) {
+        this.evict(oldest, 'limit')
         return
       }
   }
 
   /** Stops tracking a connection that has authenticated or closed. */
-  left(connection: T): void {
+  remove(connection: T): void {
     clearTimeout(this.pending.get(connection)?.timer)
     this.pending.delete(connection)
   }
 
-  private held(known: boolean): { held: Map<string, number>; inKind: number } {
-    const held = new Map<string, number>()
-    let inKind = 0
+  private countByNetwork(known: boolean): { countByNetwork: Map<string, number>; total: number } {
+    const countByNetwork = new Map<string, number>()
+    let total = 0
     for (const k of this.pending.values())
       if (k.known === known) {
-        held.set(k.network, (held.get(k.network) ?? 0) + 1)
-        inKind++
+        countByNetwork.set(k.network, (countByNetwork.get(k.network) ?? 0) + 1)
+        total++
       }
-    return { held, inKind }
+    return { countByNetwork, total }
   }
 
-  private evict(connection: T, reason: 'crowded' | 'late'): void {
-    this.left(connection)
+  private evict(connection: T, reason: 'limit' | 'timeout'): void {
+    this.remove(connection)
     this.onEvict(connection, reason)
   }
 }
 
-const busiestNetwork = (held: ReadonlyMap<string, number>): string =>
-  [...held].reduce((max, each) => (each[1] > max[1] ? each : max), ['', 0] as [string, number])[0]
+const busiestNetwork = (countByNetwork: ReadonlyMap<string, number>): string =>
+  [...countByNetwork].reduce((max, each) => (each[1] > max[1] ? each : max), ['', 0] as [string, number])[0]
 
 /** Returns the key for per-network limits: the /64 of an IPv6 address, or the IPv4 address itself. */
 export const networkOf = (address: string): string => {
@@ -107,7 +107,7 @@ export class KnownNetworks {
     this.max = max
   }
 
-  proved(address: string): void {
+  add(address: string): void {
     const network = networkOf(address)
     this.seen.delete(network)
     this.seen.add(network)

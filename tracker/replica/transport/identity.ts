@@ -1,11 +1,11 @@
 // The identity query, which the transport answers itself. All other queries go to its owner.
 // membership/probe.ts sends it.
 
-import type { Self } from './frames/types.ts'
+import type { LocalIdentity } from './frames/types.ts'
 
 export const IDENTITY_QUERY: Uint8Array = new TextEncoder().encode('{"ask":"who"}')
 
 export const isIdentityQuery = (query: Uint8Array): boolean => Buffer.compare(query, IDENTITY_QUERY) === 0
 
-export const identityResponse = ({ clusterId, id, name, level }: Self): Uint8Array =>
-  new TextEncoder().encode(JSON.stringify({ clusterId, id, name, level }))
+export const identityResponse = ({ clusterId, id, name, maxClusterVersion }: LocalIdentity): Uint8Array =>
+  new TextEncoder().encode(JSON.stringify({ clusterId, id, name, level: maxClusterVersion }))

@@ -9,7 +9,7 @@
 import type { LookupFunction, Socket } from 'node:net'
 import { backoffMs } from './backoff.ts'
 import { dial } from './dial.ts'
-import { type Frame, HEADER_BYTES, HELLO, MAX_FRAME_BYTES, PING, PONG, REFUSED, WELCOME } from './frames/frame.ts'
+import { type Frame, HEADER_BYTES, HELLO, MAX_FRAME_BYTES, PING, PONG, REJECTED, WELCOME } from './frames/frame.ts'
 import { decodeRejection, encodeHello, type Rejection } from './frames/frame-body.ts'
 import type { FrameWriter } from './frame-writer.ts'
 import {
@@ -19,15 +19,15 @@ import {
   isCredentialActive,
   moreInformativeFailure,
   nextRoute,
-  type Proof,
+  type CredentialId,
   routesTo,
   type Security,
 } from './auth/security.ts'
 import { type Address, BULK, type Channel, type Peer } from './frames/types.ts'
-import { type Counters, Wire } from './connection.ts'
+import { type Counters, FramedConnection } from './connection.ts'
 
 /** Time limit from the DNS lookup to the WELCOME frame. */
-export const CONNECT_MS = 3000
+export const CONNECT_TIMEOUT_MS = 3000
 /** Multiplier of the bulk channel's liveness timeout, because its responses queue behind chunks. */
 const BULK_TIMEOUT_FACTOR = 10
 /**
@@ -40,7 +40,7 @@ const RETRY_AFTER_REJECTION_MS = 60_000
 export type LinkOptions = {
   readonly peer: Peer
   readonly channel: Channel
-  readonly pen: FrameWriter
+  readonly writer: FrameWriter
   readonly counters: Counters
   readonly security: Security
   readonly lookup?: LookupFunction | undefined
@@ -49,14 +49,14 @@ export type LinkOptions = {
   readonly random: () => number
   readonly queueBytes: number
   /** A connection that is silent for this long is closed. */
-  readonly deadMs: number
+  readonly deadAfterMs: number
   readonly up: () => void
   readonly down: (reason: string) => void
-  readonly refused: (refusal: Rejection) => void
+  readonly rejected: (rejection: Rejection) => void
   /** Returns the peer's advertised certificate-only port, or 0 if there is none. */
   readonly tlsPort: () => number
   /** Called if the peer has another network key or a certificate is rejected. */
-  readonly untrusted: (failure: DialFailure, way: DialRoute) => void
+  readonly onUntrusted: (failure: DialFailure, route: DialRoute) => void
   readonly changed: () => void
   /** Handles frames received on this connection after the handshake. */
   readonly reply: (frame: Frame) => void
@@ -71,7 +71,7 @@ export class Link {
   readonly o: LinkOptions
   state: LinkState = 'stopped'
   /** The connection once it has been welcomed, otherwise null. */
-  wire: Wire | null = null
+  wire: FramedConnection | null = null
   /** The reason for the last failure or disconnect. */
   lastError = ''
   connects = 0
@@ -82,9 +82,9 @@ export class Link {
   private failures = 0
   /** The routes of this round of dials. `tried` is the index of the current one. */
   private routes: readonly DialRoute[] = []
-  private tried = 0
+  private routeIndex = 0
   private failed: DialFailure | null = null
-  private proof: Proof = ''
+  private credential: CredentialId = ''
   /** Certificates are not tried before this time if another route exists. */
   private certificatesFromMs = Number.NEGATIVE_INFINITY
   /** Time since which this connection's credentials are no longer trusted, or Infinity. */
@@ -93,13 +93,13 @@ export class Link {
   /** An address at which the peer was just seen, or null. It is dialed once. */
   private seenAt: Address | null = null
   /** An alternative address, which every second dial uses. */
-  private elsewhere: Address | null
+  private alternativeAddress: Address | null
   /** The address of the current dial. */
   private at: Address
 
   constructor(options: LinkOptions) {
     this.o = options
-    this.elsewhere = options.peer.elsewhere ?? null
+    this.alternativeAddress = options.peer.alternativeAddress ?? null
     this.at = options.peer.address
   }
 
@@ -111,18 +111,18 @@ export class Link {
    * Redials at `host`, from which the peer has just connected, unless the link is up or already dialing
    * there.
    */
-  meet(host: string): void {
+  redialHost(host: string): void {
     if (this.state === 'stopped' || this.state === 'up' || this.socket?.remoteAddress === host) return
-    this.redialAt({ host, port: (this.elsewhere ?? this.o.peer.address).port })
+    this.redialAt({ host, port: (this.alternativeAddress ?? this.o.peer.address).port })
   }
 
   /**
    * Sets the alternative address, or clears it with null. A new address is dialed immediately if the link is
    * down.
    */
-  moved(elsewhere: Address | null): void {
-    const { host = '', port = 0 } = this.elsewhere ?? {}
-    this.elsewhere = elsewhere
+  setAlternativeAddress(elsewhere: Address | null): void {
+    const { host = '', port = 0 } = this.alternativeAddress ?? {}
+    this.alternativeAddress = elsewhere
     if (elsewhere === null || (elsewhere.host === host && elsewhere.port === port)) return
     if (this.state !== 'stopped' && this.state !== 'up') this.redialAt(elsewhere)
   }
@@ -134,14 +134,14 @@ export class Link {
   }
 
   /** The route of the current connection or of the last dial. */
-  get way(): DialRoute | undefined {
-    return this.routes[this.tried]
+  get route(): DialRoute | undefined {
+    return this.routes[this.routeIndex]
   }
 
   /**
    * Allows certificates to be tried again, because the peer has restarted or changed its certificate port.
    */
-  renewed(): void {
+  retryCertificates(): void {
     this.certificatesFromMs = Number.NEGATIVE_INFINITY
   }
 
@@ -163,18 +163,18 @@ export class Link {
    * Pings the peer, and closes the connection if it is silent or no longer trusted. Called once per keepalive
    * interval.
    */
-  beat(nowMs: number): void {
+  checkLiveness(nowMs: number): void {
     const { wire } = this
     if (wire === null) return
-    const { channel, deadMs, pen, peer } = this.o
-    const timeoutMs = channel === BULK ? deadMs * BULK_TIMEOUT_FACTOR : deadMs
-    const lastActivityMs = channel === BULK ? Math.max(wire.heardMs, wire.passedMs) : wire.heardMs
+    const { channel, deadAfterMs, writer, peer } = this.o
+    const timeoutMs = channel === BULK ? deadAfterMs * BULK_TIMEOUT_FACTOR : deadAfterMs
+    const lastActivityMs = channel === BULK ? Math.max(wire.lastContactMs, wire.lastWriteMs) : wire.lastContactMs
     const revocationReason = this.revocationReason(nowMs)
     if (revocationReason !== '') wire.close(revocationReason)
     else if (nowMs - lastActivityMs > timeoutMs)
       wire.close(`no data received for ${Math.round(nowMs - lastActivityMs)} ms`)
     else {
-      pen.plain(wire, PING, peer.id)
+      writer.writeUnstamped(wire, PING, peer.id)
       this.upgradeToCertificate(wire, nowMs)
     }
   }
@@ -184,11 +184,11 @@ export class Link {
    * certificate gets a grace period.
    */
   private revocationReason(nowMs: number): string {
-    if (isCredentialActive(this.o.security, this.proof)) {
+    if (isCredentialActive(this.o.security, this.credential)) {
       this.untrustedSinceMs = Number.POSITIVE_INFINITY
       return ''
     }
-    if (this.way?.by !== 'certificate') return 'the network key of the connection was removed'
+    if (this.route?.auth !== 'certificate') return 'the network key of the connection was removed'
     this.untrustedSinceMs = Math.min(this.untrustedSinceMs, nowMs)
     return nowMs - this.untrustedSinceMs < CA_REMOVAL_GRACE_MS
       ? ''
@@ -199,60 +199,60 @@ export class Link {
    * Dials a replacement with certificates if the connection uses the key or a removed CA, and switches over
    * on success.
    */
-  private upgradeToCertificate(wire: Wire, nowMs: number): void {
-    const { security, lookup, peer, pen, tlsPort } = this.o
-    const good = this.way?.by === 'certificate' && this.untrustedSinceMs === Number.POSITIVE_INFINITY
-    const way = routesTo(security, this.at, tlsPort())[0]
-    if (good || way?.by !== 'certificate' || nowMs < this.certificatesFromMs) return
+  private upgradeToCertificate(wire: FramedConnection, nowMs: number): void {
+    const { security, lookup, peer, writer, tlsPort } = this.o
+    const good = this.route?.auth === 'certificate' && this.untrustedSinceMs === Number.POSITIVE_INFINITY
+    const route = routesTo(security, this.at, tlsPort())[0]
+    if (good || route?.auth !== 'certificate' || nowMs < this.certificatesFromMs) return
     // Allow only one such dial at a time.
     this.certificatesFromMs = Number.POSITIVE_INFINITY
     const socket = dial(
-      { way, security, lookup, name: pen.self.name, who: { name: peer.name, host: this.at.host } },
-      (opened, proof) => {
+      { route, security, lookup, name: writer.self.name, expectedMember: { name: peer.name, host: this.at.host } },
+      (opened, credential) => {
         clearTimeout(timeout)
-        this.renewed()
+        this.retryCertificates()
         if (this.wire !== wire) return void opened.destroy()
         this.end('replaced by a connection that uses certificates')
         this.state = 'dialing'
-        this.routes = [way]
-        this.tried = 0
-        this.opened(opened, proof, this.attempt)
+        this.routes = [route]
+        this.routeIndex = 0
+        this.opened(opened, credential, this.attempt)
       },
       (failure) => {
         clearTimeout(timeout)
         this.certificatesFromMs = this.o.now() + certificateRetryMs(failure)
-        if (failure.certificate === true) this.o.untrusted(failure, way)
+        if (failure.certificate === true) this.o.onUntrusted(failure, route)
       },
     )
-    const timeout = setTimeout(() => socket.destroy(), CONNECT_MS)
+    const timeout = setTimeout(() => socket.destroy(), CONNECT_TIMEOUT_MS)
   }
 
   private dial(): void {
     const { peer, security, tlsPort, now } = this.o
     if (this.state !== 'refused') this.state = 'dialing'
-    const usual = this.elsewhere !== null && this.failures % 2 === 1 ? this.elsewhere : peer.address
+    const usual = this.alternativeAddress !== null && this.failures % 2 === 1 ? this.alternativeAddress : peer.address
     this.at = this.seenAt ?? usual
     const byKey = security === 'plain' || security.certificates?.required !== true
     this.routes = routesTo(security, this.at, byKey && now() < this.certificatesFromMs ? 0 : tlsPort())
     this.failed = null
-    this.try(0)
+    this.tryRoute(0)
   }
 
-  private try(number: number): void {
-    const { peer, security, lookup, pen } = this.o
-    const way = this.routes[number]
-    if (way === undefined) {
-      this.fail({ wrongKey: true, sentence: 'no network key is configured' })
+  private tryRoute(number: number): void {
+    const { peer, security, lookup, writer } = this.o
+    const route = this.routes[number]
+    if (route === undefined) {
+      this.fail({ wrongKey: true, message: 'no network key is configured' })
       return
     }
-    this.tried = number
+    this.routeIndex = number
     const attempt = ++this.attempt
     const current = (): boolean => this.attempt === attempt && this.state !== 'stopped'
     this.limit(attempt)
     this.socket = dial(
-      { way, security, lookup, name: pen.self.name, who: { name: peer.name, host: this.at.host } },
-      (socket, proof) => {
-        if (current()) this.opened(socket, proof, attempt)
+      { route, security, lookup, name: writer.self.name, expectedMember: { name: peer.name, host: this.at.host } },
+      (socket, credential) => {
+        if (current()) this.opened(socket, credential, attempt)
         else socket.destroy()
       },
       (failure) => {
@@ -265,8 +265,8 @@ export class Link {
     clearTimeout(this.timer)
     this.timer = setTimeout(() => {
       if (this.attempt === attempt && this.state !== 'stopped')
-        this.onRouteFailed({ wrongKey: false, sentence: `the handshake timed out after ${CONNECT_MS} ms` })
-    }, CONNECT_MS)
+        this.onRouteFailed({ wrongKey: false, message: `the handshake timed out after ${CONNECT_TIMEOUT_MS} ms` })
+    }, CONNECT_TIMEOUT_MS)
   }
 
   /**
@@ -274,21 +274,21 @@ export class Link {
    * migration.
    */
   private onRouteFailed(failure: DialFailure): void {
-    const { way } = this
-    const next = nextRoute(this.routes, this.tried, failure)
-    if (way?.by === 'certificate') this.certificatesFromMs = this.o.now() + certificateRetryMs(failure)
-    if (way !== undefined && failure.certificate === true) this.o.untrusted(failure, way)
+    const { route } = this
+    const next = nextRoute(this.routes, this.routeIndex, failure)
+    if (route?.auth === 'certificate') this.certificatesFromMs = this.o.now() + certificateRetryMs(failure)
+    if (route !== undefined && failure.certificate === true) this.o.onUntrusted(failure, route)
     this.failed = moreInformativeFailure(this.failed, failure)
     if (next < 0) {
       this.fail(this.failed)
       return
     }
     this.socket?.destroy()
-    this.try(next)
+    this.tryRoute(next)
   }
 
-  private opened(socket: Socket, proof: Proof, attempt: number): void {
-    this.proof = proof
+  private opened(socket: Socket, credential: CredentialId, attempt: number): void {
+    this.credential = credential
     this.untrustedSinceMs = Number.POSITIVE_INFINITY
     this.socket = socket
     this.limit(attempt)
@@ -296,19 +296,19 @@ export class Link {
   }
 
   private sendHello(socket: Socket, number: number): void {
-    const { peer, channel, pen, queueBytes, counters, now } = this.o
-    const wire: Wire = new Wire(socket, queueBytes, counters, now, {
+    const { peer, channel, writer, queueBytes, counters, now } = this.o
+    const wire: FramedConnection = new FramedConnection(socket, queueBytes, counters, now, {
       frame: (frame) => {
-        if (this.attempt === number) this.take(wire, frame)
+        if (this.attempt === number) this.receive(wire, frame)
         return undefined
       },
       closed: (reason) => {
         if (this.attempt === number && this.state !== 'stopped')
-          this.fail({ wrongKey: false, sentence: reason })
+          this.fail({ wrongKey: false, message: reason })
       },
     })
     wire.delayMs = this.delay
-    const { clusterId, id, name, address = '', level, incarnation, life } = pen.self
+    const { clusterId, id, name, address = '', maxClusterVersion, incarnation, incarnationInfo } = writer.self
     const hello = encodeHello({
       clusterId,
       from: id,
@@ -316,23 +316,23 @@ export class Link {
       name,
       address,
       channel,
-      level,
+      level: maxClusterVersion,
       incarnation,
-      dial: ++pen.dials,
-      ...(life === undefined ? {} : { life }),
-      ...(pen.tlsPort === 0 ? {} : { tlsPort: pen.tlsPort }),
+      dial: ++writer.dials,
+      ...(incarnationInfo === undefined ? {} : { life: incarnationInfo }),
+      ...(writer.tlsPort === 0 ? {} : { tlsPort: writer.tlsPort }),
     })
-    pen.plain(wire, HELLO, peer.id, hello)
+    writer.writeUnstamped(wire, HELLO, peer.id, hello)
   }
 
-  private take(wire: Wire, frame: Frame): void {
-    const { pen, peer } = this.o
+  private receive(wire: FramedConnection, frame: Frame): void {
+    const { writer, peer } = this.o
     // The peer pings to check whether this incarnation is alive when another one connects with the same ID.
-    if (this.wire !== null && frame.kind === PING) pen.echo(wire, PONG, peer.id, frame.sentUs)
+    if (this.wire !== null && frame.kind === PING) writer.writeEcho(wire, PONG, peer.id, frame.sentUs)
     else if (this.wire !== null) this.o.reply(frame)
     else if (frame.kind === WELCOME) {
       clearTimeout(this.timer)
-      wire.allow(MAX_FRAME_BYTES - HEADER_BYTES)
+      wire.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
       this.wire = wire
       this.state = 'up'
       this.failures = 0
@@ -340,27 +340,27 @@ export class Link {
       this.connects++
       this.o.changed()
       this.o.up()
-    } else if (frame.kind === REFUSED) {
-      const refusal = decodeRejection(frame.body)
-      if (refusal === null) wire.close('the peer rejected the connection without a reason')
-      else if (refusal.code === 'certificate')
-        this.onRouteFailed({ wrongKey: false, certificate: true, sentence: refusal.sentence })
-      else this.onRejected(refusal)
+    } else if (frame.kind === REJECTED) {
+      const rejection = decodeRejection(frame.body)
+      if (rejection === null) wire.close('the peer rejected the connection without a reason')
+      else if (rejection.code === 'certificate')
+        this.onRouteFailed({ wrongKey: false, certificate: true, message: rejection.message })
+      else this.onRejected(rejection)
     } else wire.close('the peer sent an unexpected frame during the handshake')
   }
 
-  private onRejected(refusal: Rejection): void {
+  private onRejected(rejection: Rejection): void {
     // Report only rejections from the directory's address. Another replica may be listening at an alternative
     // one.
-    if (this.at === this.o.peer.address) this.o.refused(refusal)
+    if (this.at === this.o.peer.address) this.o.rejected(rejection)
     // The callback may have stopped this link.
-    if (this.state !== 'stopped') this.fail({ wrongKey: false, sentence: refusal.sentence }, refusal)
+    if (this.state !== 'stopped') this.fail({ wrongKey: false, message: rejection.message }, rejection)
   }
 
   /** Ends the current dial or connection and schedules the next dial. */
   private fail(failure: DialFailure, refusal: Rejection | null = null): void {
-    if (failure.wrongKey && this.way !== undefined) this.o.untrusted(failure, this.way)
-    this.end(failure.sentence)
+    if (failure.wrongKey && this.route !== undefined) this.o.onUntrusted(failure, this.route)
+    this.end(failure.message)
     if (this.seenAt !== null) {
       this.seenAt = null
       this.dial()

@@ -6,7 +6,7 @@ import { HEADER_BYTES, newStamp, RAFT } from './frames/frame.ts'
 import { FrameDecoder } from './frames/frame-decoder.ts'
 import { Outbox } from './outbox.ts'
 
-const head = { kind: RAFT, level: 1, clusterHigh: 0, clusterLow: 0, from: 1, to: 2, group: 0, sentUs: 0 }
+const head = { kind: RAFT, maxClusterVersion: 1, clusterHigh: 0, clusterLow: 0, from: 1, to: 2, group: 0, sentUs: 0 }
 const push = (box: Outbox, bytes: number, fill = 1): boolean =>
   box.push(head, newStamp(), new Uint8Array(bytes).fill(fill))
 

@@ -6,7 +6,7 @@ import type { LookupFunction } from 'node:net'
 import { MSG_APP, MSG_APP_RESP, messageInfo } from '@skep/raft/message.ts'
 import { addressText } from './dial.ts'
 import { raftType, type WireClock } from './frames/echo.ts'
-import { BATCH, type Frame, KEEPALIVE, NOTICE, PONG, RAFT, RELAY, RELAYS_FROM, STREAM_ACK } from './frames/frame.ts'
+import { BATCH, type Frame, KEEPALIVE, NOTICE, PONG, RAFT, RELAY, RELAY_MIN_VERSION, STREAM_ACK } from './frames/frame.ts'
 import { encodeBatchHead, type Rejection } from './frames/frame-body.ts'
 import { Link } from './link.ts'
 import type { FrameWriter } from './frame-writer.ts'
@@ -43,20 +43,20 @@ const RELAY_QUEUE_BYTES = 256 * 1024
 const MAX_EMPTY_APPEND_BYTES = 96
 
 export type PeerOptions = {
-  readonly pen: FrameWriter
+  readonly writer: FrameWriter
   readonly clock: WireClock
   readonly security: Security
   readonly lookup: LookupFunction | undefined
   readonly now: () => number
   readonly random: () => number
-  readonly deadMs: number
+  readonly deadAfterMs: number
   /** How long an empty append is delayed in case a real append replaces it. 0 disables the delay. */
-  readonly noticeMs: number
+  readonly emptyAppendDelayMs: number
   readonly up: (channel: Channel) => void
   readonly down: (channel: Channel, reason: string) => void
-  readonly refused: (refusal: Rejection) => void
+  readonly rejected: (rejection: Rejection) => void
   /** Called if the peer has another network key or a certificate is rejected. */
-  readonly untrusted: (failure: DialFailure, way: DialRoute) => void
+  readonly onUntrusted: (failure: DialFailure, route: DialRoute) => void
   readonly changed: () => void
 }
 
@@ -71,17 +71,17 @@ export class PeerConnections {
   private faultTimer: ReturnType<typeof setTimeout> | undefined
   fault: Fault | null = null
   rttMs: number | null = null
-  level = 0
-  heardMs = Number.NEGATIVE_INFINITY
+  maxClusterVersion = 0
+  lastContactMs = Number.NEGATIVE_INFINITY
   droppedFrames = 0
-  refusedBatches = 0
+  rejectedBatches = 0
   private tlsPort = 0
 
   constructor(peer: Peer, options: PeerOptions) {
     this.peer = peer
     this.o = options
     this.links = CHANNELS.map((channel) => this.link(channel))
-    this.streams = new OutgoingStreams(options.pen, peer.id, () => this.links[BULK]!.wire)
+    this.streams = new OutgoingStreams(options.writer, peer.id, () => this.links[BULK]!.wire)
   }
 
   start(): void {
@@ -89,29 +89,29 @@ export class PeerConnections {
   }
 
   /** Called when a new incarnation of the member connects from `host`. */
-  meet(host: string): void {
-    for (const link of this.links) link.renewed()
-    for (const link of this.links) link.meet(host)
+  redialHost(host: string): void {
+    for (const link of this.links) link.retryCertificates()
+    for (const link of this.links) link.redialHost(host)
   }
 
   /** Sets the member's advertised certificate-only port, or 0 for none. */
-  certifies(tlsPort: number): void {
-    if (this.tlsPort !== tlsPort) for (const link of this.links) link.renewed()
+  setTlsPort(tlsPort: number): void {
+    if (this.tlsPort !== tlsPort) for (const link of this.links) link.retryCertificates()
     this.tlsPort = tlsPort
   }
 
   /** Sets an alternative address, or clears it with null. */
-  moved(elsewhere: Address | null): void {
-    for (const link of this.links) link.moved(elsewhere)
+  setAlternativeAddress(elsewhere: Address | null): void {
+    for (const link of this.links) link.setAlternativeAddress(elsewhere)
   }
 
   /** Returns the route by which a channel was opened. */
-  wayOf(channel: Channel): DialRoute | undefined {
-    return this.links[channel]!.way
+  routeOf(channel: Channel): DialRoute | undefined {
+    return this.links[channel]!.route
   }
 
   /** Returns a channel's remote IP address, or '' if it is down. */
-  reachedAt(channel: Channel): string {
+  remoteAddressOf(channel: Channel): string {
     return this.links[channel]!.wire?.socket.remoteAddress ?? ''
   }
 
@@ -130,9 +130,9 @@ export class PeerConnections {
   raft(group: number, message: Uint8Array): void {
     const type = raftType(message)
     const append = type === MSG_APP
-    const small = append && this.o.noticeMs > 0 && message.length <= MAX_EMPTY_APPEND_BYTES
+    const small = append && this.o.emptyAppendDelayMs > 0 && message.length <= MAX_EMPTY_APPEND_BYTES
     if (small && messageInfo(message)?.entries === 0) {
-      this.hold(group, message)
+      this.delayEmptyAppend(group, message)
       return
     }
     // Every append carries the current commit index, so the delayed empty one is redundant.
@@ -147,15 +147,15 @@ export class PeerConnections {
     const sent =
       wire !== null &&
       wire.queuedBytes + section.length <= BATCH_QUEUE_BYTES &&
-      this.o.pen.stamped(wire, BATCH, group, this.peer.id, section, prefix)
-    if (!sent) this.refusedBatches++
+      this.o.writer.writeStamped(wire, BATCH, group, this.peer.id, section, prefix)
+    if (!sent) this.rejectedBatches++
     return sent
   }
 
   batchNotice(group: number, incarnation: number, number: number, verdict: number): void {
     const wire = this.links[APPENDS]!.wire
     const body = encodeBatchHead(incarnation, number, verdict)
-    if (wire === null || !this.o.pen.stamped(wire, NOTICE, group, this.peer.id, body)) this.droppedFrames++
+    if (wire === null || !this.o.writer.writeStamped(wire, NOTICE, group, this.peer.id, body)) this.droppedFrames++
   }
 
   keepalive(group: number, body?: Uint8Array): void {
@@ -169,20 +169,20 @@ export class PeerConnections {
   relay(body: Uint8Array): boolean {
     const { wire } = this.links[BULK]!
     const lost = this.fault?.loss !== undefined && this.o.random() < this.fault.loss
-    if (lost || wire === null || this.level < RELAYS_FROM) return false
+    if (lost || wire === null || this.maxClusterVersion < RELAY_MIN_VERSION) return false
     if (wire.queuedBytes + body.length > RELAY_QUEUE_BYTES) return false
-    return this.o.pen.plain(wire, RELAY, this.peer.id, body)
+    return this.o.writer.writeUnstamped(wire, RELAY, this.peer.id, body)
   }
 
   /** True if the member is connected and supports relay frames. */
-  get relays(): boolean {
+  get canRelay(): boolean {
     return (
-      this.links[BULK]!.state === 'up' && this.links[CONTROL]!.state === 'up' && this.level >= RELAYS_FROM
+      this.links[BULK]!.state === 'up' && this.links[CONTROL]!.state === 'up' && this.maxClusterVersion >= RELAY_MIN_VERSION
     )
   }
 
-  beat(nowMs: number): void {
-    for (const link of this.links) link.beat(nowMs)
+  checkLiveness(nowMs: number): void {
+    for (const link of this.links) link.checkLiveness(nowMs)
   }
 
   setFault(fault: Fault | null): void {
@@ -203,8 +203,8 @@ export class PeerConnections {
     const { peer, counters } = this
     const state = this.state()
     const bad = this.links.find((l) => l.state !== 'up')
-    const certified = this.links.every((l) => l.way?.by === 'certificate')
-    const heard = Number.isFinite(this.heardMs) ? this.o.now() - this.heardMs : null
+    const certified = this.links.every((l) => l.route?.auth === 'certificate')
+    const heard = Number.isFinite(this.lastContactMs) ? this.o.now() - this.lastContactMs : null
     return {
       id: peer.id,
       name: peer.name,
@@ -213,11 +213,11 @@ export class PeerConnections {
       detail: detailOf(state, bad, certified),
       lastError: this.links.find((l) => l.lastError !== '')?.lastError ?? '',
       rttMs: this.rttMs,
-      level: this.level,
-      heardMsAgo: heard,
+      maxClusterVersion: this.maxClusterVersion,
+      msSinceContact: heard,
       queuedBytes: this.links.reduce((sum, l) => sum + (l.wire?.queuedBytes ?? 0), 0),
       droppedFrames: this.droppedFrames,
-      refusedBatches: this.refusedBatches,
+      rejectedBatches: this.rejectedBatches,
       ...counters,
       connects: this.links.reduce((sum, l) => sum + l.connects, 0),
     }
@@ -235,17 +235,17 @@ export class PeerConnections {
   private sendUnreliable(channel: Channel, kind: number, group: number, body?: Uint8Array): void {
     const { wire } = this.links[channel]!
     const lost = this.fault?.loss !== undefined && this.o.random() < this.fault.loss
-    if (lost || wire === null || !this.o.pen.stamped(wire, kind, group, this.peer.id, body))
+    if (lost || wire === null || !this.o.writer.writeStamped(wire, kind, group, this.peer.id, body))
       this.droppedFrames++
   }
 
-  private hold(group: number, message: Uint8Array): void {
+  private delayEmptyAppend(group: number, message: Uint8Array): void {
     if (this.heldAppend !== null && this.heldAppend.group !== group) this.release()
     const waits = this.heldAppend !== null
     this.heldAppend = { group, message: Uint8Array.from(message) }
     if (waits) return
     clearTimeout(this.heldAppendTimer)
-    this.heldAppendTimer = setTimeout(() => this.release(), this.o.noticeMs)
+    this.heldAppendTimer = setTimeout(() => this.release(), this.o.emptyAppendDelayMs)
   }
 
   private release(): void {
@@ -255,27 +255,27 @@ export class PeerConnections {
   }
 
   private link(channel: Channel): Link {
-    const { pen, security, lookup, now, random, deadMs, up, down, refused, untrusted, changed } = this.o
+    const { writer, security, lookup, now, random, deadAfterMs, up, down, rejected, onUntrusted, changed } = this.o
     return new Link({
       peer: this.peer,
       channel,
-      pen,
+      writer,
       counters: this.counters,
       security,
       lookup,
       now,
       random,
       queueBytes: QUEUE_BYTES[channel],
-      deadMs,
+      deadAfterMs,
       up: () => up(channel),
       down: (reason) => {
         if (channel === BULK) this.streams.broken(reason)
         if (channel === CONTROL) this.rttMs = null
         down(channel, reason)
       },
-      refused,
+      rejected,
       tlsPort: () => this.tlsPort,
-      untrusted,
+      onUntrusted,
       changed,
       reply: (frame) => this.reply(channel, frame),
     })
@@ -283,9 +283,9 @@ export class PeerConnections {
 
   private reply(channel: Channel, frame: Frame): void {
     const now = this.o.now()
-    this.heardMs = now
-    this.level = frame.level
-    if (frame.kind === STREAM_ACK) this.streams.answered(frame)
+    this.lastContactMs = now
+    this.maxClusterVersion = frame.maxClusterVersion
+    if (frame.kind === STREAM_ACK) this.streams.handleAck(frame)
     else if (frame.kind === PONG && channel === CONTROL) {
       const sent = this.o.clock.fromWire(frame.echoUs, now)
       const first = this.rttMs === null

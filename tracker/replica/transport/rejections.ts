@@ -1,7 +1,7 @@
 // A bounded list of recently rejected connections, incoming and outgoing, to help diagnose a wrong key or
 // cluster. A client's claimed name is untrusted and is kept only if it is a valid replica name.
 
-import type { RefusedDial } from './frames/types.ts'
+import type { RejectedConnectionRecord } from './frames/types.ts'
 
 /** Maximum number of records, in total and per address. */
 const MAX_RECORDS = 16
@@ -10,8 +10,8 @@ const MAX_PER_ADDRESS = 4
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
 const KEY = /^skep-([0-9a-f]{24})$/
 
-type RejectedConnection = Pick<RefusedDial, 'from' | 'sentence'> &
-  Partial<Pick<RefusedDial, 'outgoing' | 'wrongKey' | 'certificate'>> & {
+type RejectedConnection = Pick<RejectedConnectionRecord, 'from' | 'message'> &
+  Partial<Pick<RejectedConnectionRecord, 'outgoing' | 'wrongKey' | 'certificate'>> & {
     readonly name?: string | undefined
     /** The PSK identity that the client presented (see auth/psk.ts). */
     readonly identity?: string | undefined
@@ -19,12 +19,12 @@ type RejectedConnection = Pick<RefusedDial, 'from' | 'sentence'> &
 
 export class RejectionLog {
   /** Ordered from oldest to newest. */
-  readonly list: RefusedDial[] = []
+  readonly list: RejectedConnectionRecord[] = []
 
   add(
     {
       from,
-      sentence,
+      message,
       name = '',
       identity = '',
       outgoing = false,
@@ -34,11 +34,11 @@ export class RejectionLog {
     atMs: number,
   ): void {
     const dial = {
-      ...{ from, sentence, outgoing, wrongKey, certificate },
+      ...{ from, message, outgoing, wrongKey, certificate },
       name: NAME.test(name) ? name : '',
       key: KEY.exec(identity)?.[1] ?? '',
     }
-    const same = (r: RefusedDial): boolean =>
+    const same = (r: RejectedConnectionRecord): boolean =>
       (Object.keys(dial) as (keyof typeof dial)[]).every((key) => r[key] === dial[key])
     const before = this.take(same)
     this.list.push({ ...dial, count: (before?.count ?? 0) + 1, sinceMs: before?.sinceMs ?? atMs, atMs })
@@ -51,8 +51,8 @@ export class RejectionLog {
    * Clears the records of a peer that has now connected. Certificate errors are cleared only if it connected
    * by certificate.
    */
-  settled(from: string, name: string, by: 'key' | 'certificate', outgoing = false): void {
-    const matching = (r: RefusedDial): boolean =>
+  clearFor(from: string, name: string, by: 'key' | 'certificate', outgoing = false): void {
+    const matching = (r: RejectedConnectionRecord): boolean =>
       (r.wrongKey || (r.certificate && by === 'certificate')) &&
       r.from === from &&
       r.name === name &&
@@ -60,7 +60,7 @@ export class RejectionLog {
     while (this.take(matching) !== undefined);
   }
 
-  private take(which: (r: RefusedDial) => boolean): RefusedDial | undefined {
+  private take(which: (r: RejectedConnectionRecord) => boolean): RejectedConnectionRecord | undefined {
     const at = this.list.findIndex(which)
     return at < 0 ? undefined : this.list.splice(at, 1)[0]
   }

@@ -72,9 +72,9 @@ each('a slow receiver applies backpressure without delaying heartbeats', () =>
     // Heartbeats flow in both directions while the stream is blocked.
     for (let i = 1; i <= 50; i++) {
       a!.transport.send(0, 2, message(MSG_HEARTBEAT, i))
-      await b!.until(() => b!.heard.length === i)
+      await b!.until(() => b!.receivedFrames.length === i)
       b!.transport.send(0, 1, message(MSG_HEARTBEAT, i))
-      await a!.until(() => a!.heard.length === i)
+      await a!.until(() => a!.receivedFrames.length === i)
     }
     stuck = written < 40
     assert.equal(chunks.length, 1)
@@ -94,7 +94,7 @@ each('a broken stream resumes at the chunk that the receiver requests', () =>
     await b!.until(() => first.chunks.length === 1)
     const now = performance.now()
     b!.transport.setFault(1, { cut: 'in', untilMs: now + 20 })
-    await assert.rejects(out.end(), (e) => e instanceof StreamFailed && !e.refused)
+    await assert.rejects(out.end(), (e) => e instanceof StreamFailed && !e.rejected)
     await assert.rejects(out.write(Buffer.from('b')), StreamFailed)
     assert.match(b!.events.at(-1)!, /^broken: cut by a fault/)
     await a!.connected(2)
@@ -110,18 +110,18 @@ each('a broken stream resumes at the chunk that the receiver requests', () =>
 
 each('a receiver can reject a stream at its start, at a chunk or at its end, with a reason', () =>
   withMembers([{}, {}], async (a, b) => {
-    const refusedWith = (sentence: string) => (e: unknown) =>
-      e instanceof StreamFailed && e.refused && e.message === sentence
-    b!.sink = () => ({ code: 'malformed', sentence: 'not now' })
-    const at = async (sentence: string): Promise<void> => {
+    const refusedWith = (message: string) => (e: unknown) =>
+      e instanceof StreamFailed && e.rejected && e.message === message
+    b!.sink = () => ({ code: 'malformed', message: 'not now' })
+    const at = async (message: string): Promise<void> => {
       const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)
       await assert.rejects(
         async () => {
           for (let i = 0; i < 3; i++) await out.write(new Uint8Array(10))
           await out.end()
         },
-        refusedWith(sentence),
-        sentence,
+        refusedWith(message),
+        message,
       )
     }
     await at('not now')

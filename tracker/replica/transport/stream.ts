@@ -22,15 +22,15 @@ import {
   type Rejection,
   STREAM_COMPLETE,
   STREAM_CONTINUE,
-  STREAM_REFUSED,
+  STREAM_REJECTED,
 } from './frames/frame-body.ts'
 import type { FrameSink, FrameWriter } from './frame-writer.ts'
 import type { StreamBegin, StreamOut, StreamSink } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
-import type { Wire } from './connection.ts'
+import type { FramedConnection } from './connection.ts'
 
 /** The part of a connection that a stream uses. */
-export type StreamWire = FrameSink & Pick<Wire, 'below'>
+export type StreamConnection = FrameSink & Pick<FramedConnection, 'waitUntilBelow'>
 
 /** Maximum size of a chunk. */
 const MAX_CHUNK_BYTES = MAX_FRAME_BYTES - HEADER_BYTES - 8
@@ -57,11 +57,11 @@ type Sending = {
 export class OutgoingStreams {
   private readonly writer: FrameWriter
   private readonly member: number
-  private readonly wire: () => StreamWire | null
+  private readonly wire: () => StreamConnection | null
   private readonly sending = new Map<number, Sending>()
   private numbers = 0
 
-  constructor(writer: FrameWriter, member: number, wire: () => StreamWire | null) {
+  constructor(writer: FrameWriter, member: number, wire: () => StreamConnection | null) {
     this.writer = writer
     this.member = member
     this.wire = wire
@@ -74,14 +74,14 @@ export class OutgoingStreams {
     const wire = this.wire()
     this.sending.set(stream, s)
     const begin = encodeStreamBegin(stream, totalBytes)
-    if (wire === null || !this.writer.plain(wire, STREAM_BEGIN, this.member, head, begin, group))
+    if (wire === null || !this.writer.writeUnstamped(wire, STREAM_BEGIN, this.member, head, begin, group))
       this.fail(stream, new StreamFailed('the bulk connection is down'))
     let number = -1
     const part = async (kind: number, body?: Uint8Array): Promise<void> => {
       if (number < 0) number = await s.first.promise
       if (s.failed !== null) throw s.failed
       const prefix = encodeStreamPart(stream, kind === STREAM_CHUNK ? number++ : number)
-      if (wire === null || !this.writer.plain(wire, kind, this.member, body, prefix))
+      if (wire === null || !this.writer.writeUnstamped(wire, kind, this.member, body, prefix))
         throw this.fail(stream, new StreamFailed('the bulk connection is closed or its send queue is full'))
     }
     return {
@@ -90,7 +90,7 @@ export class OutgoingStreams {
         if (chunk.length > MAX_CHUNK_BYTES) throw new RangeError(`a stream chunk of ${chunk.length} bytes exceeds the maximum of ${MAX_CHUNK_BYTES} bytes`)
         await part(STREAM_CHUNK, chunk)
         // This threshold is far below the queue limit, so the next chunk fits.
-        await wire!.below(HIGH_WATER_BYTES).catch(() => {})
+        await wire!.waitUntilBelow(HIGH_WATER_BYTES).catch(() => {})
         if (s.failed !== null) throw s.failed
       },
       end: async () => {
@@ -100,23 +100,23 @@ export class OutgoingStreams {
       abort: () => {
         // An end frame with a wrong chunk count signals the abort to the receiver.
         if (wire !== null && this.sending.has(stream))
-          this.writer.plain(wire, STREAM_END, this.member, undefined, encodeStreamPart(stream, 2 ** 32 - 1))
+          this.writer.writeUnstamped(wire, STREAM_END, this.member, undefined, encodeStreamPart(stream, 2 ** 32 - 1))
         this.fail(stream, new StreamFailed('aborted by the sender'))
       },
     }
   }
 
   /** Handles a STREAM_ACK. */
-  answered(frame: Frame): void {
+  handleAck(frame: Frame): void {
     const ack = decodeStreamAck(frame.body)
     const s = ack === null ? undefined : this.sending.get(ack.stream)
     if (ack === null || s === undefined) return
-    if (ack.what === STREAM_CONTINUE) s.first.resolve(ack.chunk)
-    else if (ack.what === STREAM_COMPLETE) {
+    if (ack.status === STREAM_CONTINUE) s.first.resolve(ack.chunk)
+    else if (ack.status === STREAM_COMPLETE) {
       s.done.resolve()
       this.sending.delete(ack.stream)
     } else {
-      this.fail(ack.stream, new StreamFailed(ack.sentence, true))
+      this.fail(ack.stream, new StreamFailed(ack.message, true))
     }
   }
 
@@ -140,14 +140,14 @@ type Receiving = { readonly sink: StreamSink; next: number }
 /** The incoming streams of one connection. */
 export class IncomingStreams {
   private readonly writer: FrameWriter
-  private readonly wire: () => StreamWire
+  private readonly wire: () => StreamConnection
   private readonly member: number
   private readonly onBegin: (begin: StreamBegin) => StreamSink | Rejection
   private readonly receiving = new Map<number, Receiving>()
 
   constructor(
     writer: FrameWriter,
-    wire: () => StreamWire,
+    wire: () => StreamConnection,
     member: number,
     onBegin: (begin: StreamBegin) => StreamSink | Rejection,
   ) {
@@ -161,7 +161,7 @@ export class IncomingStreams {
    * Handles a stream frame. If it returns a promise, pass no further frame until that resolves. Throws if the
    * frame is malformed.
    */
-  take(frame: Frame): Promise<void> | undefined {
+  receive(frame: Frame): Promise<void> | undefined {
     if (frame.kind === STREAM_BEGIN) {
       this.begin(frame)
       return
@@ -192,10 +192,10 @@ export class IncomingStreams {
     const head = Uint8Array.from(begin.head)
     const sink: StreamSink | Rejection =
       this.receiving.size >= MAX_STREAMS
-        ? { code: 'too many connections', sentence: `the maximum of ${MAX_STREAMS} concurrent streams is reached` }
+        ? { code: 'too many connections', message: `the maximum of ${MAX_STREAMS} concurrent streams is reached` }
         : this.onBegin({ group: frame.group, from: frame.from, head, totalBytes })
-    if ('sentence' in sink) {
-      this.sendAck(stream, STREAM_REFUSED, 0, sink.sentence)
+    if ('message' in sink) {
+      this.sendAck(stream, STREAM_REJECTED, 0, sink.message)
       return
     }
     this.receiving.set(stream, { sink, next: sink.first })
@@ -211,19 +211,19 @@ export class IncomingStreams {
       this.sendAck(stream, STREAM_COMPLETE, r.next)
     } catch (error) {
       this.receiving.delete(stream)
-      this.sendAck(stream, STREAM_REFUSED, 0, messageOf(error))
+      this.sendAck(stream, STREAM_REJECTED, 0, messageOf(error))
     }
   }
 
-  private refuse(stream: number, r: Receiving, sentence: string): void {
+  private refuse(stream: number, r: Receiving, message: string): void {
     if (!this.receiving.delete(stream)) return
-    r.sink.broken(sentence)
-    this.sendAck(stream, STREAM_REFUSED, 0, sentence)
+    r.sink.broken(message)
+    this.sendAck(stream, STREAM_REJECTED, 0, message)
   }
 
-  private sendAck(stream: number, what: number, chunk: number, sentence = ''): void {
-    const body = encodeStreamAck({ stream, what, chunk, sentence })
-    this.writer.plain(this.wire(), STREAM_ACK, this.member, body)
+  private sendAck(stream: number, status: number, chunk: number, message = ''): void {
+    const body = encodeStreamAck({ stream, status, chunk, message })
+    this.writer.writeUnstamped(this.wire(), STREAM_ACK, this.member, body)
   }
 }
 

@@ -18,15 +18,15 @@ import type {
   Peer,
   PeerStatus,
   Receiver,
-  RefusedDial,
-  Self,
+  RejectedConnectionRecord,
+  LocalIdentity,
   StreamOut,
 } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
 import { identityResponse, isIdentityQuery } from './identity.ts'
 
 export type TcpOptions = {
-  readonly self: Self
+  readonly self: LocalIdentity
   /** Listen address. Port 0 picks a free port. */
   readonly listen: Address
   readonly security: Security
@@ -37,9 +37,9 @@ export type TcpOptions = {
   readonly random: () => number
   readonly keepaliveMs: number
   /** Number of unanswered pings after which a connection is closed. */
-  readonly missed: number
+  readonly maxMissedKeepalives: number
   /** How long an empty append is delayed in case a real append replaces it. 0 disables the delay. */
-  readonly noticeMs?: number
+  readonly emptyAppendDelayMs?: number
   /** DNS resolver, called for each dial. Defaults to the system's. */
   readonly lookup?: LookupFunction
 }
@@ -56,10 +56,10 @@ export class TcpTransport implements ClusterTransport {
   private readonly rejections = new RejectionLog()
   private digest: { high: number; low: number }
   private pingTimer: ReturnType<typeof setInterval> | undefined
-  private lastBeatMs: number
+  private lastCheckMs: number
   private closed = false
   /** Number of received frames with a wrong cluster ID. */
-  strayFrames = 0
+  wrongClusterFrames = 0
 
   constructor(options: TcpOptions) {
     const { self, security, receiver, now, random } = options
@@ -68,35 +68,35 @@ export class TcpTransport implements ClusterTransport {
     this.clock = new WireClock(now(), random())
     this.writer = new FrameWriter(self, this.clock, now, receiver)
     this.digest = clusterDigest(self.clusterId)
-    this.lastBeatMs = now()
+    this.lastCheckMs = now()
     this.acceptor = new Acceptor({
-      ...{ security, refusals: this.rejections },
-      pen: this.writer,
+      ...{ security, rejections: this.rejections },
+      writer: this.writer,
       now,
       countersOf: (member) => this.connections.get(member)?.counters ?? null,
-      whoIs: (member) => {
+      memberNameOf: (member) => {
         const { name = '', address } = this.connections.get(member)?.peer ?? {}
         return name === '' ? null : { name, host: address!.host }
       },
-      deadMs: options.keepaliveMs * (options.missed + 1),
+      deadAfterMs: options.keepaliveMs * (options.maxMissedKeepalives + 1),
       admit: (hello, rival) => {
         const cut = this.connections.get(hello.from)?.fault?.cut
         if (cut === 'in' || cut === 'both')
-          return { code: 'cut by a fault on request', sentence: 'cut by a fault on request' }
+          return { code: 'cut by a fault on request', message: 'cut by a fault on request' }
         const rejection = receiver.admit(hello, rival)
-        if (rejection === null) this.connections.get(hello.from)?.certifies(hello.tlsPort ?? 0)
+        if (rejection === null) this.connections.get(hello.from)?.setTlsPort(hello.tlsPort ?? 0)
         return rejection
       },
       started: (member, incarnation, from) => {
         receiver.started(member, incarnation)
-        if (from !== '') this.connections.get(member)?.meet(from)
+        if (from !== '') this.connections.get(member)?.redialHost(from)
       },
       frame: (frame) => this.frame(frame),
       received: () => receiver.received(),
-      turnedAway: (from, sentence) => receiver.turnedAway(from, sentence),
+      onIncomingRejected: (from, message) => receiver.onIncomingRejected(from, message),
       stream: (begin) => receiver.stream(begin),
-      question: async (question) =>
-        isIdentityQuery(question) ? identityResponse(this.writer.self) : receiver.question(question),
+      onQuery: async (query) =>
+        isIdentityQuery(query) ? identityResponse(this.writer.self) : receiver.onQuery(query),
     })
   }
 
@@ -104,11 +104,11 @@ export class TcpTransport implements ClusterTransport {
   async listen(): Promise<Address> {
     const { listen, security } = this.o
     const [first, second] = this.acceptor.servers
-    const port = await listening(first!, listen)
+    const port = await listenOn(first!, listen)
     const tlsPort = security === 'plain' ? undefined : security.certificates?.port
     if (second !== undefined && tlsPort !== undefined)
-      this.writer.tlsPort = await listening(second, { host: listen.host, port: tlsPort })
-    this.pingTimer = setInterval(() => this.beat(), this.o.keepaliveMs)
+      this.writer.tlsPort = await listenOn(second, { host: listen.host, port: tlsPort })
+    this.pingTimer = setInterval(() => this.checkLiveness(), this.o.keepaliveMs)
     return { host: listen.host, port }
   }
 
@@ -116,13 +116,13 @@ export class TcpTransport implements ClusterTransport {
     if (this.closed) return
     this.closed = true
     clearInterval(this.pingTimer)
-    for (const way of this.connections.values()) way.stop('this replica is shutting down')
+    for (const connection of this.connections.values()) connection.stop('this replica is shutting down')
     this.connections.clear()
     await this.acceptor.close()
   }
 
   /** Sets this replica's identity after bootstrap or joining. Call it before `setPeers`. */
-  identify(self: Self): void {
+  identify(self: LocalIdentity): void {
     this.digest = clusterDigest(self.clusterId)
     this.writer.identify(self)
   }
@@ -131,26 +131,26 @@ export class TcpTransport implements ClusterTransport {
     if (this.closed) return
     if (peers.length > MAX_PEERS)
       throw new RangeError(`${peers.length} peers exceed the maximum of ${MAX_PEERS}`)
-    this.acceptor.expect(peers.map((p) => p.address.host))
+    this.acceptor.setMemberHosts(peers.map((p) => p.address.host))
     const wanted = new Map(peers.filter((p) => p.id !== this.writer.self.id).map((p) => [p.id, p]))
-    for (const [id, way] of [...this.connections]) {
+    for (const [id, connection] of [...this.connections]) {
       const peer = wanted.get(id)
       if (peer === undefined) {
-        way.stop('the peer is no longer a member')
+        connection.stop('the peer is no longer a member')
         this.connections.delete(id)
         this.acceptor.drop(id, 'the peer is no longer a member')
-      } else if (same(peer, way.peer)) {
-        way.moved(peer.elsewhere ?? null)
+      } else if (isSamePeer(peer, connection.peer)) {
+        connection.setAlternativeAddress(peer.alternativeAddress ?? null)
         wanted.delete(id)
       } else {
-        way.stop('the address of the peer has changed')
+        connection.stop('the address of the peer has changed')
         this.connections.delete(id)
       }
     }
     for (const peer of wanted.values()) {
-      const way = this.way(peer)
-      this.connections.set(peer.id, way)
-      way.start()
+      const connection = this.createConnections(peer)
+      this.connections.set(peer.id, connection)
+      connection.start()
     }
   }
 
@@ -176,8 +176,8 @@ export class TcpTransport implements ClusterTransport {
   }
 
   /** Returns the members that relay frames can currently reach. */
-  relayed(): readonly number[] {
-    return [...this.connections].filter(([, way]) => way.relays).map(([id]) => id)
+  relayTargets(): readonly number[] {
+    return [...this.connections].filter(([, connection]) => connection.canRelay).map(([id]) => id)
   }
 
   flush(): void {
@@ -185,9 +185,9 @@ export class TcpTransport implements ClusterTransport {
   }
 
   openStream(group: number, to: number, head: Uint8Array, totalBytes: number): StreamOut {
-    const way = this.connections.get(to)
-    if (way === undefined) throw new StreamFailed(`cannot open a stream to the unknown member ${to}`)
-    return way.streams.open(group, head, totalBytes)
+    const connection = this.connections.get(to)
+    if (connection === undefined) throw new StreamFailed(`cannot open a stream to the unknown member ${to}`)
+    return connection.streams.open(group, head, totalBytes)
   }
 
   /**
@@ -195,9 +195,9 @@ export class TcpTransport implements ClusterTransport {
    * member is unknown.
    */
   setFault(member: number, fault: Fault | null): boolean {
-    const way = this.connections.get(member)
-    if (way === undefined) return false
-    way.setFault(fault)
+    const connection = this.connections.get(member)
+    if (connection === undefined) return false
+    connection.setFault(fault)
     if (fault?.cut === 'in' || fault?.cut === 'both') this.acceptor.drop(member, 'cut by a fault on request')
     return true
   }
@@ -206,94 +206,94 @@ export class TcpTransport implements ClusterTransport {
    * Closes a member's incoming connections because their incarnation was superseded. It is checked again if
    * it redials.
    */
-  turnOut(member: number): void {
+  disconnectIncoming(member: number): void {
     this.acceptor.drop(member, 'superseded by another incarnation of this member')
   }
 
   /** Returns true if this incarnation of the member is connected. */
-  isHere(member: number, nonce: string): boolean {
-    return this.acceptor.isHere(member, nonce)
+  isConnected(member: number, nonce: string): boolean {
+    return this.acceptor.isConnected(member, nonce)
   }
 
   status(): readonly PeerStatus[] {
-    return [...this.connections.values()].map((way) => way.status())
+    return [...this.connections.values()].map((connection) => connection.status())
   }
 
   /** Recently rejected connections, incoming and outgoing. */
-  get refusedDials(): readonly RefusedDial[] {
+  get rejectedConnections(): readonly RejectedConnectionRecord[] {
     return this.rejections.list
   }
 
   /**
    * Records an outgoing connection that failed because of a different network key or a rejected certificate.
    */
-  untrusted({ sentence, wrongKey, certificate = false }: DialFailure, way: DialRoute, name: string): void {
-    const identity = typeof way.by === 'string' ? '' : way.by.identity
-    const dial = { from: addressText(way.address), name, identity, sentence }
+  onUntrusted({ message, wrongKey, certificate = false }: DialFailure, connection: DialRoute, name: string): void {
+    const identity = typeof connection.auth === 'string' ? '' : connection.auth.identity
+    const dial = { from: addressText(connection.address), name, identity, message }
     this.rejections.add({ ...dial, outgoing: true, wrongKey, certificate }, this.o.now())
   }
 
   private frame(frame: Frame): void {
     const { now, receiver } = this.o
     if (frame.clusterHigh !== this.digest.high || frame.clusterLow !== this.digest.low) {
-      this.strayFrames++
+      this.wrongClusterFrames++
       return
     }
-    const way = this.connections.get(frame.from)
+    const connection = this.connections.get(frame.from)
     const nowMs = now()
-    if (way !== undefined) {
-      way.heardMs = nowMs
-      way.level = frame.level
+    if (connection !== undefined) {
+      connection.lastContactMs = nowMs
+      connection.maxClusterVersion = frame.maxClusterVersion
     }
     frame.echoMs = frame.echoUs < 0 ? Number.NEGATIVE_INFINITY : this.clock.fromWire(frame.echoUs, nowMs)
     receiver.frame(frame)
   }
 
-  private beat(): void {
+  private checkLiveness(): void {
     const nowMs = this.o.now()
-    const wasPaused = nowMs - this.lastBeatMs > 2 * this.o.keepaliveMs
-    this.lastBeatMs = nowMs
+    const wasPaused = nowMs - this.lastCheckMs > 2 * this.o.keepaliveMs
+    this.lastCheckMs = nowMs
     // After a pause, this process has not yet read the frames that would keep its connections alive, so skip
     // one check.
     if (wasPaused) return
-    for (const way of this.connections.values()) way.beat(nowMs)
+    for (const connection of this.connections.values()) connection.checkLiveness(nowMs)
     this.acceptor.sweep(nowMs)
     this.writer.flush()
   }
 
-  private way(peer: Peer): PeerConnections {
-    const { security, lookup, now, random, keepaliveMs, missed, noticeMs, receiver } = this.o
-    const way: PeerConnections = new PeerConnections(peer, {
-      pen: this.writer,
+  private createConnections(peer: Peer): PeerConnections {
+    const { security, lookup, now, random, keepaliveMs, maxMissedKeepalives, emptyAppendDelayMs, receiver } = this.o
+    const connection: PeerConnections = new PeerConnections(peer, {
+      writer: this.writer,
       clock: this.clock,
       security,
       lookup,
       now,
       random,
       // One extra interval, because the first ping can be up to one interval after the last frame.
-      deadMs: keepaliveMs * (missed + 1),
-      noticeMs: noticeMs ?? 0,
+      deadAfterMs: keepaliveMs * (maxMissedKeepalives + 1),
+      emptyAppendDelayMs: emptyAppendDelayMs ?? 0,
       up: (channel) => {
-        this.acceptor.reached(way.reachedAt(channel))
-        const { address, by } = way.wayOf(channel) ?? { address: peer.address, by: 'plain' }
-        const what = by === 'certificate' ? by : 'key'
-        this.rejections.settled(addressText(address), peer.name, what, true)
+        this.acceptor.recordAuthenticated(connection.remoteAddressOf(channel))
+        const { address, auth } = connection.routeOf(channel) ?? { address: peer.address, auth: 'plain' }
+        const what = auth === 'certificate' ? auth : 'key'
+        this.rejections.clearFor(addressText(address), peer.name, what, true)
         receiver.up(peer.id, channel)
       },
       down: (channel, reason) => receiver.down(peer.id, channel, reason),
-      refused: (rejection: Rejection) => receiver.refused(peer.id, rejection),
-      untrusted: (failure, by) => this.untrusted(failure, by, peer.name),
+      rejected: (rejection: Rejection) => receiver.rejected(peer.id, rejection),
+      onUntrusted: (failure, by) => this.onUntrusted(failure, by, peer.name),
       changed: () => receiver.changed(peer.id),
     })
-    return way
+    return connection
   }
 }
 
-const same = (a: Peer, b: Peer): boolean =>
+const isSamePeer = (a: Peer, b: Peer): boolean =>
   a.name === b.name && a.address.host === b.address.host && a.address.port === b.address.port
 
 /** Starts listening and resolves with the bound port. */
-const listening = (server: Server, { host, port }: Address): Promise<number> =>
+const listenOn = (server: Server, { host, port }: Address): Promise<number> =>
   new Promise((resolve, reject) => {
     server.once('error', reject)
     server.listen({ host, port }, () => {

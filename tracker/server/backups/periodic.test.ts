@@ -100,7 +100,7 @@ test('takes no backups if no directory is configured', () => {
   }
   const saves = startPeriodicBackups(
     options,
-    { save: () => Promise.reject(new Error('no')) },
+    { backup: () => Promise.reject(new Error('no')) },
     () => true,
     log,
   )

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import { showMilliseconds } from '@skep/cli/options/values.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import { saveExport } from '../../replica/snapshot/export.ts'
+import { writeBackup } from '../../replica/snapshot/export.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 
 /** Maximum delay before retrying a failed backup. */
@@ -45,7 +45,7 @@ export type PeriodicBackupOptions = Pick<
  */
 export function startPeriodicBackups(
   { name, backupDir, backupIntervalMs, backupKeep, backupMaxAgeMs }: PeriodicBackupOptions,
-  replica: Pick<ReplicaHandle, 'save'>,
+  replica: Pick<ReplicaHandle, 'backup'>,
   isServing: () => boolean,
   log: Pick<Logger, 'info' | 'warn'>,
 ): PeriodicBackups {
@@ -65,9 +65,9 @@ export function startPeriodicBackups(
   }
   const save = async (): Promise<number> => {
     if (!isServing()) return RETRY_NOT_SERVING_MS
-    const { pieces } = await replica.save()
+    const { pieces } = await replica.backup()
     const file = backupFileName(name, Date.now())
-    const bytes = await saveExport(join(backupDir, file), whileRunning(pieces))
+    const bytes = await writeBackup(join(backupDir, file), whileRunning(pieces))
     last = { atMs: Date.now(), bytes }
     const oldest = Number.isFinite(backupMaxAgeMs) ? backupFileName(name, last.atMs - backupMaxAgeMs) : ''
     for (const old of expiredBackups(await readdir(backupDir), name, file, backupKeep, oldest))

@@ -13,7 +13,7 @@ import { chunksIn } from '../../replica/snapshot/export.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
 import { tableOf } from '../../swarm/machine/backup-conversion.ts'
-import { type Difference, differenceOf } from '../../swarm/snapshot/difference.ts'
+import { type RestoreDifference, differenceOf } from '../../swarm/snapshot/difference.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { PUT, SEEDER } from '../../swarm/table/change.ts'
 import { limitsFor } from '../../swarm/table/layout.ts'
@@ -158,7 +158,7 @@ async function leaderOf(replicas: readonly Replica[]): Promise<Replica> {
 }
 
 /** Returns the difference between a replica's table and the expected one. */
-async function differenceAt({ client }: Replica, expected: Store): Promise<Difference> {
+async function differenceAt({ client }: Replica, expected: Store): Promise<RestoreDifference> {
   const pieces = async function* () {
     for await (const { chunk: piece } of client.saveSnapshot({})) yield piece
   }

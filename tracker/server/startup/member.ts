@@ -37,8 +37,8 @@ export async function openMember(
 ): Promise<{ readonly replica: ReplicaHandle; readonly httpPort: number }> {
   const { config, hosts, version, log, door, control, producers, relays } = options
   const { keys } = door
-  const introducers = await openPeersFile(config.peersFile, options.signal)
-  if (introducers !== null) door.watch(introducers)
+  const seedAddresses = await openPeersFile(config.peersFile, options.signal)
+  if (seedAddresses !== null) door.watch(seedAddresses)
   const certificates = await openReplicaTls(config, options.signal)
   if (certificates !== null) door.watch(certificates)
   door.replicaTls = certificates
@@ -50,13 +50,13 @@ export async function openMember(
     ...{ hosts, port: config.httpPort, awaits: () => door.awaits() },
     opened: (http) => log.info({ http, control: door.port }, `waiting: ${door.awaits()}`),
   })
-  const onNote = (reason: string): void => {
+  const onStatus = (reason: string): void => {
     door.note(reason)
     if (reason !== '') log.info(reason)
   }
-  const own = { version, controlAddress: controlAddressOf(config, door.port), onNote }
-  const watched = { keys, introducers, certificates }
-  const cluster = clusterOptionsOf(config, keys.keys, introducers?.value ?? null, certificates?.pem ?? null)
+  const own = { version, controlAddress: controlAddressOf(config, door.port), onStatus }
+  const watched = { keys, seedAddresses, certificates }
+  const cluster = clusterOptionsOf(config, keys.keys, seedAddresses?.value ?? null, certificates?.pem ?? null)
   const bootstrap = { birthSettings: bootstrapSettingsOf(config), control, producers, relays, cluster }
   const until = AbortSignal.any([options.signal, door.ending])
   const opening = whileOpening(until, (signal) =>

@@ -121,9 +121,9 @@ export async function run(options: RunOptions, existingBase: BaseServices | null
     // Enable the full control API.
     const changes = changesOf(store, replica.propose, () => redirectToLeader(replica))
     const top = () => topOf([...udp.talkers, talkers], named, monotonicMs())
-    const { snapshot, save } = replica
+    const { snapshot, backup } = replica
     const reporting = { status: report.status, ...report.pages, live: report.live, top }
-    door.open({ ...reporting, changes, members: replica, replica, snapshot, save })
+    door.open({ ...reporting, changes, members: replica, replica, snapshot, save: backup })
 
     return {
       ports: { ...udp.ports, http: http.port, control: door.port, health: health.port },

@@ -32,7 +32,7 @@ const REPLICA: ReplicaFigures = {
   linkBytes: { sent: 700, received: 300 },
   cycles: 12,
   syncs: 10,
-  refusedLives: 4,
+  rejectedIncarnations: 4,
   syncSeconds: 0.25,
   diskFull: false,
   serving: true,

@@ -30,7 +30,7 @@ export type ReplicaFigures = {
   readonly cycles: number
   /** Number of synced writes since startup. `syncSeconds` is the time spent in them. */
   readonly syncs: number
-  readonly refusedLives: number
+  readonly rejectedIncarnations: number
   readonly syncSeconds: number
   readonly diskFull: boolean
   /** True while the replica holds a lease and serves announces. */
@@ -196,7 +196,7 @@ export const METRICS: readonly Metric[] = [
   counter(
     'skep_refused_copies_total',
     'Connections rejected because they came from a stale or duplicate copy of a data directory',
-    ofReplica((r) => r.refusedLives),
+    ofReplica((r) => r.rejectedIncarnations),
   ),
   counter('skep_udp_events_total', 'UDP front end events', (f) => events(f.udp), 'event'),
   counter('skep_http_events_total', 'HTTP front end events', (f) => events(f.http), 'event'),

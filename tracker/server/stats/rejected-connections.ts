@@ -1,7 +1,7 @@
 // Formats and logs warnings about rejected replica-to-replica connections, with suggested fixes.
 
 import type { Logger } from '@skep/cli/log.ts'
-import type { RefusedDial } from '../../replica/transport/frames/types.ts'
+import type { RejectedConnectionRecord } from '../../replica/transport/frames/types.ts'
 import type { ReplicaStatus } from '../../replica/thread/common/messages.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
@@ -11,15 +11,15 @@ const WARNING_TTL_MS = 60_000
 const LOG_INTERVAL_MS = 60_000
 
 /** Returns a warning for each recently rejected connection. */
-export const refusedTexts = ({ refusedDials, networkKey }: ReplicaStatus): string[] =>
-  refusedDials
+export const refusedTexts = ({ rejectedConnections, networkKey }: ReplicaStatus): string[] =>
+  rejectedConnections
     .filter(({ atMs }) => monotonicMs() - atMs < WARNING_TTL_MS)
     .map((dial) => refusedText(dial, networkKey))
 
-const refusedText = (dial: RefusedDial, own: string): string => {
-  const { from, name, sentence, wrongKey, outgoing } = dial
+const refusedText = (dial: RejectedConnectionRecord, own: string): string => {
+  const { from, name, message, wrongKey, outgoing } = dial
   const who = name === '' ? from : outgoing ? `${name} at ${from}` : `${from} (reported name ${name})`
-  if (!wrongKey) return outgoing ? `cannot connect to ${who}: ${sentence}` : `rejected a connection from ${from}: ${sentence}`
+  if (!wrongKey) return outgoing ? `cannot connect to ${who}: ${message}` : `rejected a connection from ${from}: ${message}`
   if (outgoing)
     return `${who} has a different network key than this replica (${own}); give both the same --network-key-file`
   const shown = dial.key === '' || dial.key === own ? '' : ` (${dial.key}, expected ${own})`
@@ -29,7 +29,7 @@ const refusedText = (dial: RefusedDial, own: string): string => {
   )
 }
 
-const times = ({ count, sinceMs }: RefusedDial): string => {
+const times = ({ count, sinceMs }: RejectedConnectionRecord): string => {
   const seconds = Math.round((monotonicMs() - sinceMs) / 1000)
   if (count === 1) return 'once'
   return `${count} times in ${seconds < 120 ? `${seconds} s` : `${Math.round(seconds / 60)} min`}`
@@ -42,8 +42,8 @@ const times = ({ count, sinceMs }: RefusedDial): string => {
 export function rejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => void {
   const logged = new Set<string>()
   let loggedMs = Number.NEGATIVE_INFINITY
-  return ({ refusedDials, networkKey }) => {
-    const known = refusedDials
+  return ({ rejectedConnections, networkKey }) => {
+    const known = rejectedConnections
       .filter((dial) => dial.wrongKey || dial.certificate)
       .map((dial) => ({ dial, who: whoIs(dial) }))
     // Forget replicas that the transport no longer lists.
@@ -56,4 +56,4 @@ export function rejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => v
   }
 }
 
-const whoIs = ({ from, name, key, outgoing }: RefusedDial): string => `${from} ${name} ${key} ${outgoing}`
+const whoIs = ({ from, name, key, outgoing }: RejectedConnectionRecord): string => `${from} ${name} ${key} ${outgoing}`

@@ -7,7 +7,7 @@ import { OPTIONS } from '../../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { TABLE } from '../../config/table.ts'
 import { bootstrapWarnings, udpWarnings } from '../components.ts'
-import { Apply, MAX_STEP_MS } from '../../swarm/machine/apply.ts'
+import { EntryApplier, MAX_STEP_MS } from '../../swarm/machine/apply.ts'
 import { PUT, SEEDER } from '../../swarm/table/change.ts'
 import { batchEntry, bootstrapEntry, idKeyEntry } from '../../swarm/entries/entry.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
@@ -19,7 +19,7 @@ import { ID_KEY_MS, idKeyIsOld, readyForMs } from './tick.ts'
 function world() {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
-  const log = new Apply(store, { part() {}, batch() {} })
+  const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
   const bootstrap = {
     clusterId: 'c'.repeat(32),
     hashSeed: 5,
@@ -41,10 +41,10 @@ const config = (
 }
 
 test('a replica stays ready through an election, but becomes unready sooner when partitioned', () => {
-  const self = { self: true, heardMsAgo: null }
+  const self = { self: true, msSinceContact: null }
   const heard = (...ago: (number | null)[]) => [
     self,
-    ...ago.map((heardMsAgo) => ({ self: false, heardMsAgo })),
+    ...ago.map((msSinceContact) => ({ self: false, msSinceContact })),
   ]
   assert.equal(readyForMs(heard(9000, 400), 1000), 10_000)
   assert.equal(readyForMs(heard(4000, null), 1000), 3000)

@@ -157,21 +157,21 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       lastIndex: BigInt(status.lastIndex),
       members: status.members.map(memberMessageOf),
       joint: status.joint,
-      pendingReason: status.awaits,
+      pendingReason: status.pendingReason,
       removed: status.removed,
       transfers: status.transfers.map(transferMessageOf),
-      refusedDials: status.refusedDials.map(({ count, sentence, sinceMs, atMs, ...dial }) => ({
+      refusedDials: status.rejectedConnections.map(({ count, message, sinceMs, atMs, ...dial }) => ({
         ...dial,
-        reason: sentence,
+        reason: message,
         count: BigInt(count),
         firstMsAgo: monotonicMs() - sinceMs,
         lastMsAgo: monotonicMs() - atMs,
       })),
       relaxed: status.consistency === 'relaxed',
-      changing: status.changing,
+      changing: status.isChanging,
       leaderName: leader?.name ?? '',
-      clusterVersion: status.level,
-      clusterVersionPendingReason: status.role === 'leader' ? status.raise.waits : '',
+      clusterVersion: status.clusterVersion,
+      clusterVersionPendingReason: status.role === 'leader' ? status.versionUpgrade.pendingReason : '',
       leaderControlAddress: leader?.controlAddress ?? '',
     },
     table: {
@@ -203,9 +203,9 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
   }
 }
 
-const answeredOf = ({ answeredBatches, answeredMs }: ReplicaStatus) => ({
-  committedBatches: BigInt(answeredBatches),
-  commitWaitSeconds: answeredMs / 1000,
+const answeredOf = ({ committedBatches, commitLatencySumMs }: ReplicaStatus) => ({
+  committedBatches: BigInt(committedBatches),
+  commitWaitSeconds: commitLatencySumMs / 1000,
 })
 
 const memberMessageOf = (member: MemberStatus): MessageInitShape<typeof MemberSchema> => ({
@@ -215,9 +215,9 @@ const memberMessageOf = (member: MemberStatus): MessageInitShape<typeof MemberSc
   voter: member.voter,
   address: member.address,
   self: member.self,
-  connection: member.way,
-  connectionDetail: member.wayDetail,
-  diskFails: member.diskFails,
+  connection: member.connectionState,
+  connectionDetail: member.connectionDetail,
+  diskFails: member.diskFailing,
   version: member.version,
   controlAddress: member.controlAddress,
   replaces: BigInt(member.replaces),
@@ -226,7 +226,7 @@ const memberMessageOf = (member: MemberStatus): MessageInitShape<typeof MemberSc
   ...(member.diskBytes !== null && { diskBytes: BigInt(member.diskBytes) }),
   ...(member.match !== null && { matchIndex: BigInt(member.match) }),
   ...(member.lag !== null && { lag: BigInt(member.lag) }),
-  ...(member.heardMsAgo !== null && { heardMsAgo: member.heardMsAgo }),
+  ...(member.msSinceContact !== null && { heardMsAgo: member.msSinceContact }),
   ...(member.rttMs !== null && { roundTripMs: member.rttMs }),
 })
 
@@ -293,20 +293,20 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   if (status.diskError !== '') warnings.push(`disk writes are failing: ${status.diskError}`)
   if (status.removed !== '') warnings.push(status.removed)
   warnings.push(...refusedTexts(status))
-  if (status.otherNumber !== '') warnings.push(status.otherNumber)
+  if (status.numberConflict !== '') warnings.push(status.numberConflict)
   for (const { name, address } of status.moved)
     warnings.push(
       `${name} has moved to ${address}; the leader will update its address automatically`,
     )
   for (const member of status.members) {
-    const { name, way, wayDetail } = member
-    if (way === 'refused') warnings.push(`${name} rejects connections from this replica: ${wayDetail}`)
-    if (member.diskFails && !member.self) warnings.push(`disk writes are failing on ${name}`)
+    const { name, connectionState, connectionDetail } = member
+    if (connectionState === 'refused') warnings.push(`${name} rejects connections from this replica: ${connectionDetail}`)
+    if (member.diskFailing && !member.self) warnings.push(`disk writes are failing on ${name}`)
   }
-  if (status.refusing) warnings.push('disk writes are failing on a majority of the voters: changes are rejected')
+  if (status.rejectingChanges) warnings.push('disk writes are failing on a majority of the voters: changes are rejected')
   if (status.consistency === 'relaxed')
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
-  if (status.unclean)
+  if (status.uncleanShutdown)
     warnings.push('unclean shutdown with --fsync interval: the latest changes may be missing')
   for (const [what, used, capacity] of [
     ['torrents', table.torrents, table.torrentsCapacity],

@@ -40,12 +40,12 @@ const COPY_WARNING_INTERVAL_MS = 60_000
 
 /** Returns how long a replica stays ready after its last lease, in milliseconds. */
 export function readyForMs(
-  members: readonly Pick<MemberStatus, 'self' | 'heardMsAgo'>[],
+  members: readonly Pick<MemberStatus, 'self' | 'msSinceContact'>[],
   keepaliveMs: number,
 ): number {
   const silentMs = Math.max(CUT_OFF_MS, CUT_OFF_KEEPALIVES * keepaliveMs)
   const others = members.filter(({ self }) => !self)
-  const hears = others.some(({ heardMsAgo }) => heardMsAgo !== null && heardMsAgo < silentMs)
+  const hears = others.some(({ msSinceContact }) => msSinceContact !== null && msSinceContact < silentMs)
   return others.length === 0 || hears ? READY_FOR_MS : Math.min(silentMs, READY_FOR_MS)
 }
 
@@ -56,7 +56,7 @@ export type PulseOptions = {
   readonly store: Store
   readonly control: Control
   readonly census: PeerTotals
-  readonly replica: Pick<ReplicaHandle, 'status' | 'propose' | 'removed' | 'unwelcome'>
+  readonly replica: Pick<ReplicaHandle, 'status' | 'propose' | 'removed' | 'incarnationRejected'>
   /** Returns the number of responses since startup, across all front ends. */
   readonly answers: () => number
   readonly drained: () => boolean
@@ -120,7 +120,7 @@ export function startPulse(options: PulseOptions): Pulse {
     const answers = options.answers() - seen.answers
     seen = { answers: seen.answers + answers, atMs: now }
     rate += (answers / Math.max(elapsed, 0.001) - rate) * Math.min(1, elapsed / 5)
-    if (control.mayAnswer(now)) {
+    if (control.canServeReads(now)) {
       servedMs = now
       // Settings come from the log, so they are valid only once it has been replayed.
       interval = nextInterval(interval, answers, elapsed, limits())
@@ -139,7 +139,7 @@ export function startPulse(options: PulseOptions): Pulse {
           warnOfRejectedPeers(status)
           if (status.role !== 'leader') return
           if (ticks++ % KEY_CHECK_SECONDS === 0) void renewKey(options)
-          if (status.raise.to > 0) void raiseClusterVersion(options, status.level, status.raise.to)
+          if (status.versionUpgrade.to > 0) void raiseClusterVersion(options, status.clusterVersion, status.versionUpgrade.to)
         },
         () => {}, // The thread has exited; `failed` reports why.
       )
@@ -153,12 +153,12 @@ export function startPulse(options: PulseOptions): Pulse {
     rate: () => rate,
     ready() {
       const now = monotonicMs()
-      if (control.mayAnswer(now)) servedMs = now
+      if (control.canServeReads(now)) servedMs = now
       if (options.drained())
         return { ok: false, reason: 'draining: still serving, but about to stop' }
       if (replica.removed() !== '') return { ok: false, reason: replica.removed() }
       if (now - servedMs < readyGraceMs) return { ok: true, reason: 'serving', note: notes() }
-      return { ok: false, reason: replica.unwelcome() || waitsFor(servedMs) }
+      return { ok: false, reason: replica.incarnationRejected() || waitsFor(servedMs) }
     },
     live() {
       const silent = monotonicMs() - heardMs
@@ -174,12 +174,12 @@ export function startPulse(options: PulseOptions): Pulse {
 function copyWarner(log: Logger): (status: ReplicaStatus) => void {
   let copies = 0
   let lastWarningMs = Number.NEGATIVE_INFINITY
-  return ({ refusedLives, refusedLife }) => {
-    if (refusedLives <= copies) return
-    copies = refusedLives
+  return ({ rejectedIncarnations, lastIncarnationRejection }) => {
+    if (rejectedIncarnations <= copies) return
+    copies = rejectedIncarnations
     if (monotonicMs() < lastWarningMs + COPY_WARNING_INTERVAL_MS) return
     lastWarningMs = monotonicMs()
-    log.warn(`connection rejected: ${refusedLife}`)
+    log.warn(`connection rejected: ${lastIncarnationRejection}`)
   }
 }
 
@@ -206,7 +206,7 @@ async function raiseClusterVersion({ replica, log }: Proposing, from: number, to
 
 /** Returns a note for the readiness response if the table is nearly full. It does not affect readiness. */
 const fullNote = (store: Store): string[] =>
-  store.nearlyFull
+  store.isNearlyFull
     ? [
         'the swarm table is nearly full: once it is full, peers of new torrents get a response but are not stored, so ' +
           'they cannot find each other (counted in peers_refused_full and torrents_refused_full)',

@@ -58,14 +58,14 @@ test('after a crash at any point, the log opens with all synced entries', async 
     let promised = 0
     let written = 0
     let how: Crash = 'process'
-    for (let life = 1; life <= 4; life++) {
+    for (let startCount = 1; startCount <= 4; startCount++) {
       const opening = openLog(simulatedLogDisk(disk, 'm1'), OPTIONS)
       let log: LogStore | null = null
       opening.then((l) => (log = l)).catch(() => {})
       while (clock.step()) await settled()
       log = await Promise.race([opening, settled().then(() => null)])
-      assert.ok(log !== null, `seed ${seed} life ${life}: the log does not open`)
-      assert.ok(log.lastIndex >= promised && log.lastIndex <= written, `seed ${seed} life ${life}`)
+      assert.ok(log !== null, `seed ${seed} life ${startCount}: the log does not open`)
+      assert.ok(log.lastIndex >= promised && log.lastIndex <= written, `seed ${seed} life ${startCount}`)
       if (log.lastIndex < written) lost[how]++
       const all = log.readEntries(log.firstIndex, log.lastIndex + 1, 1e9) ?? []
       assert.equal(all.length, log.lastIndex - log.firstIndex + 1)

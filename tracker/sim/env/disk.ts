@@ -17,11 +17,11 @@ const JOURNAL_WASTE_BYTES = 256 * 1024
 const READ_PIECE_BYTES = 4096
 
 /** Creates the LogDisk of one process. After a crash, create a new one. */
-export const simulatedLogDisk = (disk: VirtualDisk, place: string): LogDisk => {
+export const simulatedLogDisk = (disk: VirtualDisk, environment: string): LogDisk => {
   let open = false
   return {
-    place,
-    claim: async () => {
+    location: environment,
+    prepareDirectory: async () => {
       const fresh = !disk.exists(FORMAT) || disk.size(FORMAT) === 0
       if (fresh) disk.write(FORMAT, 0, Buffer.from('simulated'))
       // As in log/files.ts: the process that wrote it may have died before syncing.
@@ -29,7 +29,7 @@ export const simulatedLogDisk = (disk: VirtualDisk, place: string): LogDisk => {
       return fresh
     },
     openStore: async () => {
-      if (open) throw new LogLocked(place, 'this process')
+      if (open) throw new LogLocked(environment, 'this process')
       if (disk.fault === 'full') throw diskError('ENOSPC', 'no space left on device')
       const store = await Journal.open(disk, () => {
         open = false

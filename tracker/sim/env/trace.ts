@@ -7,29 +7,29 @@ import { MESSAGE_TYPES } from '@skep/raft/message.ts'
  * Formatters by event kind. A message event's numbers are the other node, type, term, index and entry count.
  */
 const EVENTS = {
-  start: (life: number) => `starts (start ${life})`,
+  start: (startCount: number) => `starts (start ${startCount})`,
   restored: (index: number, inc: number) => `opened the log, table at index ${index}, incarnation ${inc}`,
   installed: (index: number) => `installed a received snapshot at index ${index}`,
   crash: (power: number) => (power === 1 ? 'POWER CUT' : 'KILLED'),
   exit: () => 'exits because its disk writes fail',
   gone: () => 'exits permanently because it was removed',
   lostDisk: () => 'DISK LOST',
-  setBack: (batch: number) => `disk ROLLED BACK to batch ${batch}`,
+  swapInCopy: (batch: number) => `disk ROLLED BACK to batch ${batch}`,
   doubles: (of: number) => `starts as a COPY of ${who(of)}`,
   takes: (of: number) => `takes over the address of ${who(of)}`,
-  putBack: () => 'original disk RESTORED',
+  restoreOriginal: () => 'original disk RESTORED',
   refused: () => 'exits permanently because it runs from a copied disk',
   stops: () => 'begins a graceful shutdown',
   stopped: () => 'has stopped',
-  stand: () => 'PAUSED',
-  goOn: () => 'resumed',
+  pause: () => 'PAUSED',
+  resume: () => 'resumed',
   send: (to: number, type: number, ...of: number[]) => `sends ${message(type, of)} to ${who(to)}`,
   receive: (from: number, type: number, ...of: number[]) => `receives ${message(type, of)} from ${who(from)}`,
   lost: (to: number, type: number, ...of: number[]) => `LOST ${message(type, of)} to ${who(to)}`,
   repeated: (to: number, type: number, ...of: number[]) => `duplicates ${message(type, of)} to ${who(to)}`,
   role: (role: number, term: number, leader: number) =>
     `is ${ROLES[role]} of term ${term}, leader ${leader === 0 ? 'unknown' : who(leader)}`,
-  leads: (term: number) => `becomes LEADER of term ${term}`,
+  isLeader: (term: number) => `becomes LEADER of term ${term}`,
   leadsNoMore: (term: number) => `steps down in term ${term}`,
   write: (entries: number, last: number) => `writes ${entries} entries, up to ${last}`,
   written: (last: number) => `has written up to ${last}`,
@@ -42,22 +42,22 @@ const EVENTS = {
     `response to client ${client}: ${ACTIONS[action]} #${transaction} at index ${applied}`,
   diskFault: (fault: number) => `disk: ${DISK_FAULTS[fault]}`,
   diskPace: (syncMs: number) => `disk: a sync takes ${syncMs} ms`,
-  jump: (ms: number) => `clock jumps ${ms} ms`,
+  jumpClock: (ms: number) => `clock jumps ${ms} ms`,
   rate: (ppm: number) => `clock drifts by ${ppm} ppm`,
   broken: (to: number, channel: number) => `connection ${channel} to ${who(to)} broke`,
   connected: (to: number, channel: number) => `connection ${channel} to ${who(to)} reestablished`,
   change: (what: number) => `receives a request to ${CHANGES[what]} members`,
-  raise: (level: number) => `proposes cluster version ${level}`,
-  restore: (sheets: number) => `restores a backup of ${sheets} torrents`,
+  raise: (clusterVersion: number) => `proposes cluster version ${clusterVersion}`,
+  restore: (chunks: number) => `restores a backup of ${chunks} torrents`,
   members: (...voters: number[]) => `voters are now ${voters.map(who).join(' ')}`,
-  joins: (life: number) => `requests to join as a new replica${life > 1 ? ' again' : ''}`,
+  joins: (startCount: number) => `requests to join as a new replica${startCount > 1 ? ' again' : ''}`,
   cut: (to: number) => `link to ${who(to)} CUT`,
-  mend: (to: number) => `link to ${who(to)} restored`,
-  clog: (to: number, ms: number) => `link to ${who(to)} stalled for ${ms} ms`,
-  weather: (loss: number, repeat: number, reorder: number, jitter: number) =>
+  restoreLink: (to: number) => `link to ${who(to)} restored`,
+  stallLink: (to: number, ms: number) => `link to ${who(to)} stalled for ${ms} ms`,
+  networkConditions: (loss: number, repeat: number, reorder: number, jitter: number) =>
     `network conditions: loss ${loss} %, duplication ${repeat} %, reordering ${reorder} %, jitter ${jitter} ms`,
   heal: () => 'all faults are cleared',
-  calm: () => 'recovered: all members serve requests and have equal tables',
+  isFaultFree: () => 'recovered: all members serve requests and have equal tables',
 } as const
 export type EventKind = keyof typeof EVENTS
 
@@ -68,8 +68,8 @@ export const DISK_FAULTS = ['none', 'full', 'fails', 'fails-but-lands'] as const
 const CHANGES = ['add', 'promote', 'demote', 'remove', 'transfer leadership among'] as const
 const ACTIONS = ['connect', 'announce', 'scrape', 'error'] as const
 /** First type number of non-Raft messages. */
-export const OWN_TYPES = 100
-const OWN_NAMES = [
+export const FIRST_NON_RAFT_TYPE = 100
+const NON_RAFT_NAMES = [
   'Batch',
   'Notice',
   'Keepalive',
@@ -81,13 +81,13 @@ const OWN_NAMES = [
   'Ping',
 ] as const
 /** Number of events kept per member. */
-const KEPT = 60
-const NUMBERS_KEPT = 6
+const EVENTS_PER_MEMBER = 60
+const MAX_EVENT_NUMBERS = 6
 
 const who = (member: number): string => `m${member}`
 const hex = (n: number): string => (n >>> 0).toString(16).padStart(8, '0')
 const message = (type: number, [term, index, entries]: number[]): string => {
-  const name = type >= OWN_TYPES ? OWN_NAMES[type - OWN_TYPES] : MESSAGE_TYPES[type]
+  const name = type >= FIRST_NON_RAFT_TYPE ? NON_RAFT_NAMES[type - FIRST_NON_RAFT_TYPE] : MESSAGE_TYPES[type]
   return `${name} term=${term} at=${index}${entries! > 0 ? ` entries=${entries}` : ''}`
 }
 
@@ -100,7 +100,7 @@ export class Trace {
   readonly counts = new Map<EventKind, number>()
   private readonly now: () => number
   private readonly print: ((line: string) => void) | null
-  private readonly kept: Note[][] = []
+  private readonly retained: Note[][] = []
 
   constructor(now: () => number, print: ((line: string) => void) | null) {
     this.now = now
@@ -117,16 +117,16 @@ export class Trace {
     this.hash = h ^ (h >>> 15)
     this.events++
     this.counts.set(kind, (this.counts.get(kind) ?? 0) + 1)
-    const of = (this.kept[member] ??= [])
-    const note: Note = [time, member, kind, numbers.length > NUMBERS_KEPT ? numbers.slice(0, 6) : numbers]
+    const of = (this.retained[member] ??= [])
+    const note: Note = [time, member, kind, numbers.length > MAX_EVENT_NUMBERS ? numbers.slice(0, 6) : numbers]
     of.push(note)
-    if (of.length > 2 * KEPT) of.splice(0, KEPT)
+    if (of.length > 2 * EVENTS_PER_MEMBER) of.splice(0, EVENTS_PER_MEMBER)
     this.print?.(line(note))
   }
 
   /** Returns the latest events of all members and the simulator, in time order. */
   last(): string[] {
-    const notes = this.kept.flatMap((of) => of.slice(-KEPT))
+    const notes = this.retained.flatMap((of) => of.slice(-EVENTS_PER_MEMBER))
     return notes.sort((a, b) => a[0] - b[0]).map(line)
   }
 }

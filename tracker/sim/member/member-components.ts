@@ -5,17 +5,17 @@ import type { Member } from '../../replica/member.ts'
 import type { Identity } from '../../replica/membership/bootstrap/decide.ts'
 import type { IncarnationRegistry } from '../../replica/directory/incarnations.ts'
 import type { MembersMachine } from '../../replica/directory/members-machine.ts'
-import { type View, viewFromMember } from '../../replica/membership/view.ts'
+import { type ClusterView, viewFromMember } from '../../replica/membership/view.ts'
 import { MAX_OBSERVED_ADDRESSES, MemberReports } from '../../replica/thread/common/status-report.ts'
 import { type PendingRingBatch, RingFeed } from '../../replica/thread/changes/feed.ts'
 import { desiredNumbersOf } from '../../replica/thread/view.ts'
 import { type BootstrapRecord, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import type { SwarmMachine } from '../../swarm/machine/machine.ts'
 import type { SimulatedNetwork } from './member-network.ts'
-import { KEEPALIVE_MS, MISSED, type NodeEnvironment } from '../host.ts'
+import { KEEPALIVE_MS, MAX_MISSED_KEEPALIVES, type NodeEnvironment } from '../host.ts'
 
 export const feedOf = (
-  place: NodeEnvironment,
+  environment: NodeEnvironment,
   swarm: SwarmMachine,
   identity: Identity,
   incarnation: number,
@@ -24,12 +24,12 @@ export const feedOf = (
   new RingFeed({
     member: identity.memberId,
     incarnation,
-    producers: place.producers,
-    relaxed: place.canary === 'answers-before-commit',
+    producers: environment.producers,
+    relaxed: environment.canary === 'acks-before-commit',
     now: () => swarm.timeMs,
     timeMs: () => swarm.timeMs,
     lastBatch: (member) => swarm.lastBatch(member),
-    birth: () => (isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord)),
+    pendingBootstrapEntry: () => (isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord)),
   })
 
 /** Requested member numbers: a free one, one that is taken, and one requested by two members. */
@@ -39,38 +39,38 @@ export const memberReportsOf = (
   identity: Identity,
   log: LogStore,
   member: Member<PendingRingBatch>,
-  lives: IncarnationRegistry,
+  incarnations: IncarnationRegistry,
   network: SimulatedNetwork,
 ): MemberReports =>
   new MemberReports({
     self: identity.memberId,
     others: () => member.others,
-    tell: (to, body) => network.keepalive(0, to, body),
-    told: (met) => network.hear(met),
-    own: () => ({
+    send: (to, body) => network.keepalive(0, to, body),
+    onObservedAddress: (met) => network.record(met),
+    ownReport: () => ({
       ...{ version: '', applied: member.replica.applied, diskBytes: 0, control: '', agrees: 0 },
       number: DESIRED_NUMBERS[identity.name] ?? 0,
       met: network.moved().slice(0, MAX_OBSERVED_ADDRESSES),
-      lives: lives.tell(log.synced),
+      lives: incarnations.toReport(log.syncedBatch),
     }),
   })
 
 export const viewOf = (
-  place: NodeEnvironment,
+  environment: NodeEnvironment,
   identity: Identity,
   member: Member<PendingRingBatch>,
   { directory }: MembersMachine,
   network: SimulatedNetwork,
-  bulletin: MemberReports,
-): View => {
-  const nowMs = place.clock.now()
+  reports: MemberReports,
+): ClusterView => {
+  const nowMs = environment.clock.now()
   return {
     self: identity.memberId,
     ...viewFromMember(member, directory, nowMs),
-    deadAfterMs: KEEPALIVE_MS * MISSED,
-    maxVoters: place.maxVoters,
-    promotes: true,
-    moved: member.mayAnswer(nowMs) ? network.moved() : [],
-    ...desiredNumbersOf(place.store.level, directory, bulletin),
+    deadAfterMs: KEEPALIVE_MS * MAX_MISSED_KEEPALIVES,
+    maxVoters: environment.maxVoters,
+    autoPromote: true,
+    moved: member.canServeReads(nowMs) ? network.moved() : [],
+    ...desiredNumbersOf(environment.store.clusterVersion, directory, reports),
   }
 }

@@ -25,21 +25,21 @@ import {
 import { encodeBatchHead, type IncarnationInfo, type Rejection } from '../../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
 import { FrameWriter } from '../../replica/transport/frame-writer.ts'
-import type { StreamWire } from '../../replica/transport/stream.ts'
-import { APPENDS, BULK, type Self, type StreamOut } from '../../replica/transport/frames/types.ts'
+import type { StreamConnection } from '../../replica/transport/stream.ts'
+import { APPENDS, BULK, type LocalIdentity, type StreamOut } from '../../replica/transport/frames/types.ts'
 import type { NetworkHandler } from '../../replica/thread/common/network.ts'
 import { canarySections } from '../canaries.ts'
-import { type Frame, KEEPALIVE_MS, MISSED, type NodeEnvironment } from '../host.ts'
+import { type Frame, KEEPALIVE_MS, MAX_MISSED_KEEPALIVES, type NodeEnvironment } from '../host.ts'
 import { isStream, Streams } from './streams.ts'
-import { OWN_TYPES } from '../env/trace.ts'
+import { FIRST_NON_RAFT_TYPE } from '../env/trace.ts'
 
 /** The identity and incarnation of a message's sender. */
 type Sender = {
   readonly id: number
   readonly name: string
   readonly address: string
-  readonly life: number
-  readonly level: number
+  readonly startCount: number
+  readonly clusterVersion: number
   /** Incarnation details. Absent until the sender is a member. */
   readonly start: IncarnationInfo | undefined
 }
@@ -47,10 +47,10 @@ type Sender = {
 type AdmittedIncarnation = {
   readonly number: number
   readonly nonce: string
-  heardMs: number
+  lastContactMs: number
   left: boolean
   /** Nonce of the competing incarnation for which this one last answered a ping. */
-  aliveFor: string
+  aliveForNonce: string
 }
 type Sent = Frame & { readonly sender: Sender } & Content
 type Content =
@@ -66,36 +66,36 @@ type Content =
   | { readonly kind: 'answer'; readonly number: number; readonly bytes: Uint8Array }
 
 /** Message types for the trace, in the order of tracker/sim/env/trace.ts. */
-const BATCHES = OWN_TYPES
-const NOTICES = OWN_TYPES + 1
-const KEEPALIVES = OWN_TYPES + 2
-const STREAMS = OWN_TYPES + 3
-const QUERIES = OWN_TYPES + 4
-const RESPONSES = OWN_TYPES + 5
-const REJECTIONS = OWN_TYPES + 6
-const STREAM_ACKS = OWN_TYPES + 7
-const PINGS = OWN_TYPES + 8
+const BATCHES = FIRST_NON_RAFT_TYPE
+const NOTICES = FIRST_NON_RAFT_TYPE + 1
+const KEEPALIVES = FIRST_NON_RAFT_TYPE + 2
+const STREAMS = FIRST_NON_RAFT_TYPE + 3
+const QUERIES = FIRST_NON_RAFT_TYPE + 4
+const RESPONSES = FIRST_NON_RAFT_TYPE + 5
+const REJECTIONS = FIRST_NON_RAFT_TYPE + 6
+const STREAM_ACKS = FIRST_NON_RAFT_TYPE + 7
+const PINGS = FIRST_NON_RAFT_TYPE + 8
 /** Codes that reject one incarnation rather than the member. */
 const INCARNATION_CODES: readonly string[] = ['older life', 'held', 'doubled']
 /**
  * As in the real transport, an incarnation that has been silent for longer does not conflict with a new one.
  */
-const DEAD_MS = KEEPALIVE_MS * (MISSED + 1)
+const DEAD_MS = KEEPALIVE_MS * (MAX_MISSED_KEEPALIVES + 1)
 
 /** Timeout of a query. */
 const QUERY_TIMEOUT_MS = 1000
 
 export class SimulatedNetwork {
-  private readonly place: NodeEnvironment
+  private readonly environment: NodeEnvironment
   private readonly clock: WireClock
   private readonly writer: FrameWriter
   private readonly decoder = new FrameDecoder(MAX_FRAME_BYTES)
   private readonly streams: Streams
-  private readonly self: Self
+  private readonly self: LocalIdentity
   private digest = clusterDigest('')
   private readonly unknownMembers = new UnknownMembers()
   private readonly advertisedAddresses = new AdvertisedAddresses((advertised) =>
-    this.place.canary === 'follows-copies' ? 'counts' : (this.handler.standing?.(advertised) ?? 'open'),
+    this.environment.canary === 'records-copy-address' ? 'counts' : (this.handler.incarnationState?.(advertised) ?? 'open'),
   )
   private directory: Directory | null = null
   /** Node numbers of the peers, by member ID. */
@@ -113,30 +113,30 @@ export class SimulatedNetwork {
   private handler: NetworkHandler
 
   /** `question` handles queries until there is a member. */
-  constructor(place: NodeEnvironment, question: (bytes: Uint8Array) => Promise<Uint8Array>) {
-    this.place = place
-    this.corruptSection = canarySections(place.canary)
-    this.clock = new WireClock(place.clock.now(), place.random.unit())
-    this.handler = { ...NO_MEMBER_HANDLER, question }
-    const { name, address, life } = place
-    this.self = { clusterId: '', id: 0, name, address, level: place.level, incarnation: life }
-    this.writer = new FrameWriter(this.self, this.clock, () => place.clock.now(), {
+  constructor(environment: NodeEnvironment, query: (bytes: Uint8Array) => Promise<Uint8Array>) {
+    this.environment = environment
+    this.corruptSection = canarySections(environment.canary)
+    this.clock = new WireClock(environment.clock.now(), environment.random.unit())
+    this.handler = { ...NO_MEMBER_HANDLER, onQuery: query }
+    const { name, address, startCount } = environment
+    this.self = { clusterId: '', id: 0, name, address, maxClusterVersion: environment.maxClusterVersion, incarnation: startCount }
+    this.writer = new FrameWriter(this.self, this.clock, () => environment.clock.now(), {
       stamp: (_group, to, stamp) => this.handler.stamp(to, stamp),
     })
     this.streams = new Streams({
-      pen: this.writer,
+      writer: this.writer,
       wire: (to) => this.sinkTo(to, BULK),
-      unanswered: (member) => place.breaks(this.numberOf(member), BULK),
-      begun: (begin) => this.handler.stream(begin),
+      onAckFailed: (member) => environment.breaks(this.numberOf(member), BULK),
+      onBegin: (begin) => this.handler.stream(begin),
     })
   }
 
   /** Attaches the member, which receives all network events from now on. */
-  serve(clusterId: string, id: number, life: IncarnationInfo, handler: NetworkHandler): void {
+  serve(clusterId: string, id: number, startCount: IncarnationInfo, handler: NetworkHandler): void {
     this.id = id
     this.handler = handler
     this.digest = clusterDigest(clusterId)
-    this.writer.identify({ ...this.self, clusterId, id, life })
+    this.writer.identify({ ...this.self, clusterId, id, incarnationInfo: startCount })
   }
 
   /** Updates the peers from the member directory. */
@@ -151,15 +151,15 @@ export class SimulatedNetwork {
    */
   moved(): readonly AdvertisedAddress[] {
     const { directory, handler: behind } = this
-    return directory === null ? [] : this.advertisedAddresses.moved(directory, behind.leader?.() ?? 0)
+    return directory === null ? [] : this.advertisedAddresses.changed(directory, behind.leader?.() ?? 0)
   }
 
-  hear(advertised: AdvertisedAddress): void {
-    if (this.directory !== null) this.advertisedAddresses.hear(this.directory, advertised)
+  record(advertised: AdvertisedAddress): void {
+    if (this.directory !== null) this.advertisedAddresses.record(this.directory, advertised)
   }
 
   numberOf(id: number): number {
-    return id === this.id ? this.place.number : (this.peers.get(id) ?? 0)
+    return id === this.id ? this.environment.number : (this.peers.get(id) ?? 0)
   }
 
   send(group: number, to: number, message: Uint8Array): void {
@@ -186,14 +186,14 @@ export class SimulatedNetwork {
     return this.streams.open(to, group, head, totalBytes)
   }
 
-  ask(address: string, question: Uint8Array): Promise<Uint8Array> {
-    const { clock, stir } = this.place
+  query(address: string, query: Uint8Array): Promise<Uint8Array> {
+    const { clock, signalPendingWork } = this.environment
     const number = ++this.queryCount
-    const bytes = Uint8Array.from(question)
+    const bytes = Uint8Array.from(query)
     return new Promise((resolve, reject) => {
       const timeout = clock.after(QUERY_TIMEOUT_MS, () => {
         this.pendingQueries.delete(number)
-        stir()
+        signalPendingWork()
         reject(new Error('no response'))
       })
       this.pendingQueries.set(number, (answer) => {
@@ -207,7 +207,7 @@ export class SimulatedNetwork {
   receive(from: number, message: Frame): void {
     const sent = message as Sent
     // Drop messages from an earlier incarnation, whose connections the new one would have closed.
-    if (sent.sender.life < (this.incarnations.get(from) ?? 0)) return
+    if (sent.sender.startCount < (this.incarnations.get(from) ?? 0)) return
     switch (sent.kind) {
       case 'frame':
         if (this.admits(from, sent.sender)) this.read(sent.bytes)
@@ -215,7 +215,7 @@ export class SimulatedNetwork {
       case 'refused':
         // A rejected member has no connection, so its streams end.
         this.streams.refused(sent.sender.id)
-        if (sent.nonce === this.writer.self.life?.nonce) this.handler.refused(sent.sender.id, sent.refusal)
+        if (sent.nonce === this.writer.self.incarnationInfo?.nonce) this.handler.refused(sent.sender.id, sent.refusal)
         break
       case 'question':
         void this.answer(from, sent.number, sent.bytes)
@@ -230,76 +230,76 @@ export class SimulatedNetwork {
       case 'pong': {
         const admitted = this.admittedById.get(sent.sender.id)
         if (admitted !== undefined && admitted.nonce === sent.sender.start?.nonce)
-          admitted.aliveFor = sent.nonce
+          admitted.aliveForNonce = sent.nonce
       }
     }
   }
 
   /** Responds to a query. There is no response if the handler fails or the process has ended. */
-  private async answer(to: number, number: number, question: Uint8Array): Promise<void> {
-    const bytes = await this.handler.question(question).catch(() => null)
+  private async answer(to: number, number: number, query: Uint8Array): Promise<void> {
+    const bytes = await this.handler.onQuery(query).catch(() => null)
     if (bytes !== null) this.datagram(to, RESPONSES, { kind: 'answer', number, bytes })
   }
 
   /** Runs the admission check. Returns true if the sender is admitted, and notifies it of some rejections. */
   private admits(from: number, sender: Sender): boolean {
-    const { place, directory } = this
-    const { id, name, address, life: incarnation, level, start } = sender
-    const nowMs = place.clock.now()
+    const { environment, directory } = this
+    const { id, name, address, startCount: incarnation, clusterVersion, start } = sender
+    const nowMs = environment.clock.now()
     const admitted = this.admittedById.get(id)
     const known = admitted !== undefined && admitted.nonce === start?.nonce
     // Drop messages that arrive after the sender's connections have closed.
     if (known && admitted.left) return false
     const other =
-      known || admitted === undefined || admitted.left || nowMs - admitted.heardMs > DEAD_MS ? null : admitted
+      known || admitted === undefined || admitted.left || nowMs - admitted.lastContactMs > DEAD_MS ? null : admitted
     const hello = {
-      ...{ clusterId: '', from: id, to: this.id, name, address, channel: 0, level, incarnation, dial: 1 },
+      ...{ clusterId: '', from: id, to: this.id, name, address, channel: 0, level: clusterVersion, incarnation, dial: 1 },
       ...(start === undefined || known ? {} : { life: start }),
     }
-    const rival = other === null ? null : { alive: other.aliveFor === start?.nonce }
-    const refusal = this.handler.admit(hello, rival)
-    if (refusal !== null) {
+    const rival = other === null ? null : { alive: other.aliveForNonce === start?.nonce }
+    const rejection = this.handler.admit(hello, rival)
+    if (rejection !== null) {
       const shouldNotify =
-        INCARNATION_CODES.includes(refusal.code) ||
-        (refusal.code === 'removed member' && from !== place.number)
-      if (shouldNotify) this.datagram(from, REJECTIONS, { kind: 'refused', refusal, nonce: start?.nonce })
-      if (refusal.code === 'held' && other !== null && start !== undefined)
+        INCARNATION_CODES.includes(rejection.code) ||
+        (rejection.code === 'removed member' && from !== environment.number)
+      if (shouldNotify) this.datagram(from, REJECTIONS, { kind: 'refused', refusal: rejection, nonce: start?.nonce })
+      if (rejection.code === 'held' && other !== null && start !== undefined)
         this.datagram(other.number, PINGS, { kind: 'ping', nonce: start.nonce })
       return false
     }
-    if (known) admitted.heardMs = nowMs
+    if (known) admitted.lastContactMs = nowMs
     else
       this.admittedById.set(id, {
         number: from,
         nonce: start?.nonce ?? '',
-        heardMs: nowMs,
+        lastContactMs: nowMs,
         left: false,
-        aliveFor: '',
+        aliveForNonce: '',
       })
-    this.meets(from, sender)
+    this.recordAdmitted(from, sender)
     if (start !== undefined && !known)
-      this.hear({ id, address, incarnation: start.incarnation, nonce: start.nonce, seen: true })
-    if (directory !== null && this.unknownMembers.came(directory, hello)) this.follow(directory, this.id)
+      this.record({ id, address, incarnation: start.incarnation, nonce: start.nonce, seen: true })
+    if (directory !== null && this.unknownMembers.recordConnection(directory, hello)) this.follow(directory, this.id)
     return true
   }
 
-  private meets(from: number, { id, life }: Sender): void {
+  private recordAdmitted(from: number, { id, startCount }: Sender): void {
     const before = this.incarnations.get(from) ?? 0
-    this.incarnations.set(from, life)
+    this.incarnations.set(from, startCount)
     this.ids.set(from, id)
-    if (life === before) return
+    if (startCount === before) return
     this.streams.broken(id)
     this.handler.started(id)
     this.handler.connected(id)
   }
 
   /** Forgets a member's admitted incarnation because it was superseded. */
-  turnOut(id: number): void {
+  disconnectIncoming(id: number): void {
     this.admittedById.delete(id)
   }
 
   /** Returns true if this incarnation of the member is connected. */
-  isHere(id: number, nonce: string): boolean {
+  isConnected(id: number, nonce: string): boolean {
     const admitted = this.admittedById.get(id)
     return admitted?.left === false && admitted.nonce === nonce
   }
@@ -310,13 +310,13 @@ export class SimulatedNetwork {
   }
 
   private read(bytes: Uint8Array): void {
-    const { decoder, clock, place, digest } = this
+    const { decoder, clock, environment, digest } = this
     decoder.push(bytes)
     const frame = decoder.next()
-    if (frame === null) throw new Error(`received a malformed frame: ${decoder.fault}`)
+    if (frame === null) throw new Error(`received a malformed frame: ${decoder.error}`)
     if (frame.to !== this.id || frame.clusterHigh !== digest.high || frame.clusterLow !== digest.low) return
     frame.echoMs =
-      frame.echoUs < 0 ? Number.NEGATIVE_INFINITY : clock.fromWire(frame.echoUs, place.clock.now())
+      frame.echoUs < 0 ? Number.NEGATIVE_INFINITY : clock.fromWire(frame.echoUs, environment.clock.now())
     if (isStream(frame.kind)) this.streams.receive(frame, bytes)
     else {
       this.handler.frame(frame)
@@ -333,52 +333,52 @@ export class SimulatedNetwork {
     prefix?: Uint8Array,
   ): boolean {
     const sinkTo = this.sinkTo(to, channel)
-    return sinkTo !== null && this.writer.stamped(sinkTo, kind, group, to, body, prefix)
+    return sinkTo !== null && this.writer.writeStamped(sinkTo, kind, group, to, body, prefix)
   }
 
   /**
    * Returns a sink for frames to a member, or null if it is unreachable. Frames are ordered if `channel` is
    * set.
    */
-  private sinkTo(toId: number, channel: number | null): StreamWire | null {
-    const { place } = this
+  private sinkTo(toId: number, channel: number | null): StreamConnection | null {
+    const { environment } = this
     const to = this.locate(toId)
-    const down = (): boolean => channel !== null && place.isDown(to!, channel)
+    const down = (): boolean => channel !== null && environment.isDown(to!, channel)
     if (to === undefined || down()) return null
     return {
       push: (head, stamp, body, prefix = EMPTY) => {
         if (down()) return false
         const bytes = frameOf(head, stamp, body, prefix)
         const label = labelOf(head.kind, stamp.term, body, prefix)
-        place.send(to, { ...this.from(), kind: 'frame', bytes, label, channel } as Sent)
+        environment.send(to, { ...this.from(), kind: 'frame', bytes, label, channel } as Sent)
         return true
       },
       flush: () => {},
-      below: () => Promise.resolve(),
+      waitUntilBelow: () => Promise.resolve(),
     }
   }
 
   /** Returns a member's node number, trying its advertised address if the usual node is down. */
   private locate(id: number): number | undefined {
     const usual = this.peers.get(id)
-    if (usual === undefined || !this.place.isDown(usual, APPENDS)) return usual
+    if (usual === undefined || !this.environment.isDown(usual, APPENDS)) return usual
     const { directory, handler: behind } = this
     const advertised = this.advertisedAddresses
-      .dialled(directory!, behind.leader?.() ?? 0)
+      .toDial(directory!, behind.leader?.() ?? 0)
       .findLast((m) => m.id === id)
     const elsewhere = numberOfAddress(advertised?.address ?? '')
-    return elsewhere === 0 || this.place.isDown(elsewhere, APPENDS) ? usual : elsewhere
+    return elsewhere === 0 || this.environment.isDown(elsewhere, APPENDS) ? usual : elsewhere
   }
 
   private datagram(to: number, type: number, content: Content): void {
     if (to === 0) return
     const reply = content.kind !== 'question'
-    this.place.send(to, { ...this.from(), ...content, label: [type, 0, 0, 0], channel: null, reply } as Sent)
+    this.environment.send(to, { ...this.from(), ...content, label: [type, 0, 0, 0], channel: null, reply } as Sent)
   }
 
   private from(): { sender: Sender } {
-    const { name, address, life, level } = this.place
-    return { sender: { id: this.id, name, address, life, level, start: this.writer.self.life } }
+    const { name, address, startCount, maxClusterVersion: clusterVersion } = this.environment
+    return { sender: { id: this.id, name, address, startCount, clusterVersion, start: this.writer.self.incarnationInfo } }
   }
 
   /** Called when a connection breaks. Frames sent on it may have been lost. */
@@ -393,15 +393,15 @@ export class SimulatedNetwork {
   }
 }
 
-const NO_MEMBER_HANDLER: Omit<NetworkHandler, 'question'> = {
+const NO_MEMBER_HANDLER: Omit<NetworkHandler, 'onQuery'> = {
   frame: () => {},
   received: () => {},
   stamp: () => {},
-  admit: () => ({ code: 'no cluster yet', sentence: 'not a member yet' }),
+  admit: () => ({ code: 'no cluster yet', message: 'not a member yet' }),
   connected: () => {},
   started: () => {},
   refused: () => {},
-  stream: () => ({ code: 'no cluster yet', sentence: 'not a member yet' }),
+  stream: () => ({ code: 'no cluster yet', message: 'not a member yet' }),
 }
 
 const EMPTY = new Uint8Array(0)

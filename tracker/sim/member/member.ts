@@ -3,7 +3,7 @@
 // replica-thread/running.ts) with one in virtual time.
 
 import type { ConfState, Entry } from '@skep/raft'
-import { drive, newDriveStats } from '../../replica/event-loop.ts'
+import { runEventLoop, newEventLoopStats } from '../../replica/event-loop.ts'
 import type { LogStore } from '../../replica/log/log.ts'
 import { LogWriteFailed } from '../../replica/log/log.ts'
 import { openLog } from '../../replica/log/store.ts'
@@ -11,13 +11,13 @@ import { Member as ReplicaMember } from '../../replica/member.ts'
 import type { Identity } from '../../replica/membership/bootstrap/decide.ts'
 import { type Bootstrap, firstDirectory } from '../../replica/membership/bootstrap/flow.ts'
 import { MembershipController } from '../../replica/membership/controller.ts'
-import { admission, idsOf } from '../../replica/directory/directory.ts'
+import { checkAdmission, idsOf } from '../../replica/directory/directory.ts'
 import { admitClusterVersion } from '../../replica/membership/cluster-version.ts'
 import { admitIncarnation, IncarnationRegistry, IncarnationRejected } from '../../replica/directory/incarnations.ts'
 import { MembersMachine } from '../../replica/directory/members-machine.ts'
 import type { MembershipRequest } from '../../replica/membership/requests.ts'
 import { restoreSnapshot } from '../../replica/ready-loop/snapshots.ts'
-import { Transfers } from '../../replica/snapshot/streams.ts'
+import { SnapshotTransfers } from '../../replica/snapshot/streams.ts'
 import type { MemberReports } from '../../replica/thread/common/status-report.ts'
 import type { PendingRingBatch, RingFeed } from '../../replica/thread/changes/feed.ts'
 import { Roster } from '../../replica/thread/common/roster.ts'
@@ -29,7 +29,7 @@ import { numberOfAddress } from '../host.ts'
 import { simulatedBootstrap } from '../bootstrap.ts'
 import { canaryIncarnation, canaryLog, canaryRejection } from '../canaries.ts'
 import { feedOf, memberReportsOf, viewOf } from './member-components.ts'
-import { type Frame, KEEPALIVE_MS, type Member, MISSED, type NodeEnvironment } from '../host.ts'
+import { type Frame, KEEPALIVE_MS, type Member, MAX_MISSED_KEEPALIVES, type NodeEnvironment } from '../host.ts'
 import { leaderTurn } from '../restores.ts'
 import { observedMachine } from './observed-machine.ts'
 
@@ -46,26 +46,26 @@ const PART_BYTES = 2048
 /** Delay between two parts of an outgoing snapshot. */
 const PART_DELAY_MS = 0.1
 
-export const startMember = (place: NodeEnvironment): Member => new SimulatedMember(place)
+export const startMember = (environment: NodeEnvironment): Member => new SimulatedMember(environment)
 
 class SimulatedMember implements Member {
-  private readonly place: NodeEnvironment
+  private readonly environment: NodeEnvironment
   private readonly network: SimulatedNetwork
   private readonly swarm: SwarmMachine
   private identity: Identity | null = null
   private members: MembersMachine | null = null
   private controller: MembershipController | null = null
-  private transfers: Transfers | null = null
+  private transfers: SnapshotTransfers | null = null
   private member: ReplicaMember<PendingRingBatch> | null = null
   private feed: RingFeed | null = null
-  private lives: IncarnationRegistry | null = null
+  private incarnations: IncarnationRegistry | null = null
   private reports: MemberReports | null = null
   private log: LogStore | null = null
   private handle = 0
   private stopped = false
   /** Set once a graceful stop has been requested. */
-  private ending: { readonly byMs: number; moved: boolean } | null = null
-  private diskFails = false
+  private stopping: { readonly deadlineMs: number; moved: boolean } | null = null
+  private diskFailing = false
   /** Index of the configuration change being applied. */
   private configuring = 0
   private nextMaintenanceMs = Number.NEGATIVE_INFINITY
@@ -75,25 +75,25 @@ class SimulatedMember implements Member {
   private bootstrap: Bootstrap | null = null
   private roster: Roster | null = null
 
-  constructor(place: NodeEnvironment) {
-    this.place = place
-    this.network = new SimulatedNetwork(place, async (bytes) => {
+  constructor(environment: NodeEnvironment) {
+    this.environment = environment
+    this.network = new SimulatedNetwork(environment, async (bytes) => {
       if (this.bootstrap === null) throw new Error('not yet')
-      return this.bootstrap.answer(bytes)
+      return this.bootstrap.handleQuery(bytes)
     })
     this.swarm = new SwarmMachine(
-      place.store,
+      environment.store,
       {
-        part: (member, incarnation, producer, first, count) =>
+        onPart: (member, incarnation, producer, first, count) =>
           this.feed!.part(member, incarnation, producer, first, count),
-        batch: (member, incarnation, number, taken) => {
+        onBatch: (member, incarnation, number, taken) => {
           if (taken) this.feed!.batch(member, incarnation)
           this.member!.forward.applied(member, incarnation, number)
         },
       },
       () => {
-        this.feed!.tell()
-        place.wakeFrontEnd()
+        this.feed!.publishOutcomes()
+        environment.wakeFrontEnd()
       },
       (index) => this.log?.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
     )
@@ -101,12 +101,12 @@ class SimulatedMember implements Member {
       if (this.stopped) return
       const disk =
         error instanceof LogWriteFailed || /^E[A-Z]+$/.test(String((error as { code?: unknown }).code))
-      place.ended(error, !disk)
+      environment.ended(error, !disk)
     })
   }
 
-  get leads(): boolean {
-    return this.member?.replica.leads ?? false
+  get isLeader(): boolean {
+    return this.member?.replica.isLeader ?? false
   }
   get term(): number {
     return this.member?.replica.status.term ?? 0
@@ -119,17 +119,17 @@ class SimulatedMember implements Member {
     return replica !== undefined && replica.status.lastIndex === replica.applied
   }
   get synced(): number {
-    return this.log?.synced ?? 0
+    return this.log?.syncedBatch ?? 0
   }
-  remembered(of: Member): number {
+  recordedBatchOf(of: Member): number {
     const known =
       (of as SimulatedMember).identity === null
         ? null
-        : this.lives?.of((of as SimulatedMember).identity!.memberId)
+        : this.incarnations?.of((of as SimulatedMember).identity!.memberId)
     return known?.nonce === of.nonce ? known.batch : -1
   }
   get nonce(): string {
-    return this.lives?.life.nonce ?? ''
+    return this.incarnations?.ownIncarnation.nonce ?? ''
   }
   get serving(): boolean {
     return this.member !== null
@@ -142,7 +142,7 @@ class SimulatedMember implements Member {
   }
 
   /** Node numbers of the voters, with one list per half of a joint configuration. */
-  get sets(): readonly (readonly number[])[] {
+  get voterSets(): readonly (readonly number[])[] {
     if (this.member === null) return []
     const { voters, votersOutgoing } = this.member.replica.confState
     return [voters, votersOutgoing]
@@ -163,55 +163,55 @@ class SimulatedMember implements Member {
   stop(): void {
     this.stopped = true
     this.wakeUp = null
-    if (this.handle > 0) this.place.core.destroy(this.handle)
+    if (this.handle > 0) this.environment.core.destroy(this.handle)
   }
 
   private async run(): Promise<void> {
-    const { place, network: air, swarm } = this
-    place.control.setState(STARTING)
-    const log = canaryLog(place.canary, await openLog(place.disk, { group: 0, loose: false }))
+    const { environment, network, swarm } = this
+    environment.control.setState(STARTING)
+    const log = canaryLog(environment.canary, await openLog(environment.disk, { group: 0, allowUnsyncedWrites: false }))
     this.log = log
     this.bootstrap = simulatedBootstrap(
-      place,
+      environment,
       log,
-      (address, question) => air.ask(address, question),
+      (address, query) => network.query(address, query),
       (ms) => this.pause(ms),
     )
     const identity = await this.bootstrap.run()
     this.identity = identity
-    place.identified(identity.memberId)
+    environment.identified(identity.memberId)
     const members = new MembersMachine(
-      observedMachine(place, swarm, () => this.member),
+      observedMachine(environment, swarm, () => this.member),
       firstDirectory(identity),
       (id) => this.forget(id),
     )
     this.members = members
     await restoreSnapshot(log, members)
     const incarnation = await log.nextIncarnation()
-    place.witness.incarnation(incarnation)
-    place.note('restored', log.snapshot?.index ?? 0, incarnation)
-    place.witness.restored(log.snapshot?.index ?? 0)
-    const nonce = place.random.word().toString(16)
-    const life = { nonce, incarnation, began: log.began, lastIndex: log.lastIndex }
-    this.lives = new IncarnationRegistry(identity.memberId, life, log.lives)
-    this.feed = feedOf(place, swarm, identity, incarnation, () => this.isBootstrapped())
+    environment.observer.incarnation(incarnation)
+    environment.note('restored', log.snapshot?.index ?? 0, incarnation)
+    environment.observer.restored(log.snapshot?.index ?? 0)
+    const nonce = environment.random.word().toString(16)
+    const startCount = { nonce, incarnation, began: log.batchAtOpen, lastIndex: log.lastIndex }
+    this.incarnations = new IncarnationRegistry(identity.memberId, startCount, log.incarnations)
+    this.feed = feedOf(environment, swarm, identity, incarnation, () => this.isBootstrapped())
     const draining = (): boolean => false
-    this.roster = new Roster({ members, draining, level: () => place.store.level, alone: 0 })
+    this.roster = new Roster({ members, draining, clusterVersion: () => environment.store.clusterVersion, standaloneNumber: 0 })
     const member = this.makeMember(identity, incarnation, log, members)
     this.member = member
     this.controller = new MembershipController({
       identity,
-      view: () => viewOf(place, identity, member, members, air, this.reports!),
-      level: () => place.store.level,
+      view: () => viewOf(environment, identity, member, members, network, this.reports!),
+      clusterVersion: () => environment.store.clusterVersion,
       propose: (change) => member.proposeConfChange(change),
-      transfer: (to) => member.transfer(to, place.clock.now()),
-      changed: () => place.note('members', ...new Set(this.sets.flat())),
+      transfer: (to) => member.transfer(to, environment.clock.now()),
+      onChanged: () => environment.note('members', ...new Set(this.voterSets.flat())),
     })
-    this.reports = memberReportsOf(identity, log, member, this.lives, air)
+    this.reports = memberReportsOf(identity, log, member, this.incarnations, network)
     this.connect(identity, log, member)
-    air.follow(members.directory, identity.memberId)
-    this.abandonLate(0)
-    await drive(this.surroundings(log, member), newDriveStats()).catch((error: unknown) =>
+    network.follow(members.directory, identity.memberId)
+    this.abandonTimedOut(0)
+    await runEventLoop(this.eventLoopOptions(log, member), newEventLoopStats()).catch((error: unknown) =>
       this.refused(error, log),
     )
     await this.end(log, member)
@@ -220,37 +220,37 @@ class SimulatedMember implements Member {
   /** Persists a rejection of this incarnation and rethrows, as in replica-thread/running.ts. */
   private async refused(error: unknown, log: LogStore): Promise<never> {
     if (error instanceof IncarnationRejected) {
-      this.lives!.condemn(error.message)
-      await this.lives!.save(log)
+      this.incarnations!.markRejected(error.message)
+      await this.incarnations!.save(log)
     }
     throw error
   }
 
   /** Returns true if a graceful stop can finish, as in replica-thread/ending.ts. */
-  private mayEnd(): boolean {
-    const { ending, place } = this
+  private canFinishShutdown(): boolean {
+    const { stopping, environment } = this
     const member = this.member!
-    if (ending === null) return false
-    const nowMs = place.clock.now()
-    if (nowMs >= ending.byMs || this.log!.failed !== null) return true
-    if (!ending.moved && member.replica.leads && !member.replica.alone) {
-      ending.moved = true
+    if (stopping === null) return false
+    const nowMs = environment.clock.now()
+    if (nowMs >= stopping.deadlineMs || this.log!.failed !== null) return true
+    if (!stopping.moved && member.replica.isLeader && !member.replica.isSoleVoter) {
+      stopping.moved = true
       void member.transfer(0, nowMs)
     }
     return !member.transferring && (this.feed!.idle || member.removed)
   }
 
   private async end(log: LogStore, member: ReplicaMember<PendingRingBatch>): Promise<void> {
-    const { place, feed, transfers } = this
-    place.control.setState(STOPPING)
+    const { environment, feed, transfers } = this
+    environment.control.setState(STOPPING)
     member.replica.proposals.abandon()
-    feed!.refuseWaiting()
-    feed!.tell()
-    place.wakeFrontEnd()
+    feed!.rejectWaiting()
+    feed!.publishOutcomes()
+    environment.wakeFrontEnd()
     await transfers!.stop()
     await member.replica.snapshots.running
     await log.close()
-    if (!this.stopped) place.stopped()
+    if (!this.stopped) environment.stopped()
   }
 
   private makeMember(
@@ -259,80 +259,80 @@ class SimulatedMember implements Member {
     log: LogStore,
     machine: MembersMachine,
   ): ReplicaMember<PendingRingBatch> {
-    const { place, network: air } = this
+    const { environment, network } = this
     return new ReplicaMember<PendingRingBatch>(
       {
         // Capture the group's handle, so that it can be destroyed when the process ends.
-        core: { ...place.core, create: (options) => (this.handle = place.core.create(options)) },
-        ...{ group: 0, id: identity.memberId, incarnation, log, machine, feed: this.feed!, transport: air },
+        core: { ...environment.core, create: (options) => (this.handle = environment.core.create(options)) },
+        ...{ group: 0, id: identity.memberId, incarnation, log, machine, feed: this.feed!, transport: network },
         snapshots: {
           offer: (to, message) => {
-            if (place.canary !== 'sends-no-snapshots') this.transfers!.offer(to, message)
+            if (environment.canary !== 'sends-no-snapshots') this.transfers!.offer(to, message)
           },
-          arrived: (from, message) => this.transfers!.arrived(from, message),
+          onSnapshotMessage: (from, message) => this.transfers!.onSnapshotMessage(from, message),
         },
-        ...{ keepaliveMs: KEEPALIVE_MS, missed: MISSED, lingerMs: LINGER_MS, requestTimeoutMs: COMMIT_TIMEOUT_MS },
-        ...{ loose: false, snapshotLogBytes: place.snapshotLogBytes, preferHighest: place.preferHighest },
-        fresh: incarnation === 1 || place.canary === 'votes-after-restart',
-        level: () => place.store.level,
+        ...{ keepaliveMs: KEEPALIVE_MS, maxMissedKeepalives: MAX_MISSED_KEEPALIVES, lingerMs: LINGER_MS, requestTimeoutMs: COMMIT_TIMEOUT_MS },
+        ...{ allowUnsyncedWrites: false, snapshotLogBytes: environment.snapshotLogBytes, preferHighest: environment.preferHighest },
+        isFirstStart: incarnation === 1 || environment.canary === 'votes-after-restart',
+        clusterVersion: () => environment.store.clusterVersion,
         preference: (id) => this.roster!.preference(id),
         onLeading: (leads) => {
-          place.note(leads ? 'leads' : 'leadsNoMore', this.term)
-          this.lives!.leads(leads, (id, nonce) => this.network.isHere(id, nonce))
-          if (!leads) this.transfers?.only(null)
+          environment.note(leads ? 'leads' : 'leadsNoMore', this.term)
+          this.incarnations!.leads(leads, (id, nonce) => this.network.isConnected(id, nonce))
+          if (!leads) this.transfers?.retainOnly(null)
         },
         onConfState: (confState, entry) => this.configured(confState, entry),
       },
-      place.clock.now(),
+      environment.clock.now(),
     )
   }
 
   private connect(identity: Identity, log: LogStore, member: ReplicaMember<PendingRingBatch>): void {
-    const { place, network: air } = this
-    const { clock } = place
+    const { environment, network } = this
+    const { clock } = environment
     const { replica } = member
-    this.transfers = new Transfers({
+    this.transfers = new SnapshotTransfers({
       group: 0,
       log,
-      transport: air,
+      transport: network,
       now: () => clock.now(),
-      breathe: () => this.pause(PART_DELAY_MS),
+      yieldToEventLoop: () => this.pause(PART_DELAY_MS),
       report: (to, ok) => this.wakeAfter(() => member.reportSnapshot(to, ok)),
       pin: (index) => replica.snapshots.pin(index),
-      retake: () => void replica.snapshots.take(replica.applied, replica.confState).catch(() => {}),
+      retakeSnapshot: () => void replica.snapshots.take(replica.applied, replica.confState).catch(() => {}),
       term: () => replica.status.term,
       commit: () => replica.status.commit,
       install: (message, record) => this.wakeAfter(() => member.stepSnapshot(message, record, clock.now())),
       partBytes: PART_BYTES,
     })
-    const { lives, reports: bulletin } = this
-    air.serve(identity.clusterId, identity.memberId, lives!.life, {
+    const { incarnations, reports } = this
+    network.serve(identity.clusterId, identity.memberId, incarnations!.ownIncarnation, {
       frame: (frame) => {
-        const report = bulletin!.take(frame)
+        const report = reports!.receive(frame)
         const { leader, term } = replica.status
         const by = frame.from === leader && frame.term === term ? { id: leader, term } : null
-        if (report !== null) for (const id of lives!.told(report.lives, by)) air.turnOut(id)
+        if (report !== null) for (const id of incarnations!.mergeReport(report.lives, by)) network.disconnectIncoming(id)
         member.receive(frame, clock.now())
       },
       received: () => this.wakeAfter(() => this.publish()),
       stamp: (to, stamp) => member.stamp(to, stamp),
       admit: (hello, rival) =>
-        canaryRejection(place.canary, place.random) ??
-        admission(this.members!.directory, replica.confState, replica.applied, hello) ??
-        canaryIncarnation(place.canary, admitIncarnation(lives!, replica, hello, rival)) ??
-        admitClusterVersion(member.peers, place.store.level, hello),
+        canaryRejection(environment.canary, environment.random) ??
+        checkAdmission(this.members!.directory, replica.confState, replica.applied, hello) ??
+        canaryIncarnation(environment.canary, admitIncarnation(incarnations!, replica, hello, rival)) ??
+        admitClusterVersion(member.peers, environment.store.clusterVersion, hello),
       connected: (id) => this.wakeAfter(() => member.connected(id)),
       started: (id) => member.peerStarted(id),
       refused: (_id, rejection) => {
-        if (rejection.final === true) this.wakeAfter(() => member.refuse(rejection.sentence))
+        if (rejection.final === true) this.wakeAfter(() => member.rejectIncarnation(rejection.message))
         if (rejection.code !== 'removed member') return
-        place.witness.dismissed()
+        environment.observer.onRemovalNotice()
         member.leave(clock.now())
       },
       stream: (begin) => this.transfers!.stream(begin),
-      standing: (said) => lives!.standing(said),
+      incarnationState: (reportedTotals) => incarnations!.incarnationState(reportedTotals),
       leader: () => replica.status.leader,
-      question: (question) => this.controller!.answer(question),
+      onQuery: (query) => this.controller!.handleQuery(query),
     })
   }
 
@@ -344,93 +344,93 @@ class SimulatedMember implements Member {
   }
 
   private configured(confState: ConfState, entry: Entry | null): void {
-    const { members, network: air, identity } = this
+    const { members, network, identity } = this
     this.configuring = entry?.index ?? 0
     members!.configured(confState, entry)
-    this.roster!.rank()
-    this.transfers?.only(new Set(idsOf(confState)))
-    air.follow(members!.directory, identity!.memberId)
+    this.roster!.refresh()
+    this.transfers?.retainOnly(new Set(idsOf(confState)))
+    network.follow(members!.directory, identity!.memberId)
   }
 
   private forget(id: number): void {
     this.swarm.forgetMember(id)
-    this.lives!.forget(id)
-    this.place.witness.forgot(id, this.configuring)
+    this.incarnations!.forget(id)
+    this.environment.observer.onMemberRemoved(id, this.configuring)
   }
 
-  private surroundings(log: LogStore, member: ReplicaMember<PendingRingBatch>): Parameters<typeof drive>[0] {
-    const { clock } = this.place
+  private eventLoopOptions(log: LogStore, member: ReplicaMember<PendingRingBatch>): Parameters<typeof runEventLoop>[0] {
+    const { clock } = this.environment
     return {
       member,
       log,
       now: () => clock.now(),
-      between: (nowMs) => this.between(nowMs),
-      published: () => this.publish(),
+      beforeIteration: (nowMs) => this.beforeIteration(nowMs),
+      publishState: () => this.publish(),
       sleep: () => this.sleep(),
       pause: (ms) => this.pause(ms),
-      failing: (error) => {
-        this.diskFails = error !== null
+      onWriteError: (error) => {
+        this.diskFailing = error !== null
       },
-      ended: () => this.mayEnd(),
+      shouldExit: () => this.canFinishShutdown(),
     }
   }
 
   /** Publishes the member's current state to the front end and the checkers. */
   private publish(): void {
-    const { place, member } = this
-    const { control, clock } = place
+    const { environment, member } = this
+    const { control, clock } = environment
     const { role, term, leader } = member!.replica.status
     const now = `${role} ${term} ${leader}`
     if (now !== this.role) {
       this.role = now
-      place.witness.role(role, term, this.network.numberOf(leader))
+      environment.observer.role(role, term, this.network.numberOf(leader))
     }
-    const leaseCanary = member!.replica.leads ? 'lease-not-checked' : 'follower-needs-no-lease'
-    const unchecked = place.canary === leaseCanary
+    const leaseCanary = member!.replica.isLeader ? 'lease-not-checked' : 'follower-needs-no-lease'
+    const unchecked = environment.canary === leaseCanary
     control.setLeaseUntil(unchecked ? Number.POSITIVE_INFINITY : member!.leaseUntilMs)
-    const full = member!.refusing || this.diskFails
+    const full = member!.rejectingChanges || this.diskFailing
     if (control.diskFull !== full) control.setDiskFull(full)
     const serving =
-      this.isBootstrapped() && this.ending === null && (unchecked || member!.mayAnswer(clock.now()))
+      this.isBootstrapped() && this.stopping === null && (unchecked || member!.canServeReads(clock.now()))
     if (!serving) {
       if (control.state === SERVING) control.setState(WAITING)
       return
     }
     if (control.state === SERVING) return
     control.setState(SERVING)
-    place.wakeFrontEnd()
+    environment.wakeFrontEnd()
   }
 
   private isBootstrapped(): boolean {
-    this.bootstrapped ||= clusterIdOf(this.place.store) !== ''
+    this.bootstrapped ||= clusterIdOf(this.environment.store) !== ''
     return this.bootstrapped
   }
 
   /** Runs work outside Raft between loop iterations. */
-  private between(nowMs: number): void {
-    const { transfers, controller: desk, member } = this
-    if (transfers!.due() <= nowMs) transfers!.turn(nowMs)
+  private beforeIteration(nowMs: number): void {
+    const { transfers, controller, member } = this
+    if (transfers!.nextDueMs() <= nowMs) transfers!.runOnce(nowMs)
     if (nowMs < this.nextMaintenanceMs) return
     this.nextMaintenanceMs = nowMs + MAINTENANCE_MS
-    this.reports!.tell(nowMs)
-    void this.lives!.save(this.log!)
-    if (!member!.replica.leads) return
-    if (desk!.due <= nowMs) void desk!.turn(nowMs).catch(() => {})
-    leaderTurn(this.place, member!, this.members!.directory, KEEPALIVE_MS * MISSED)
+    this.reports!.send(nowMs)
+    void this.incarnations!.save(this.log!)
+    if (!member!.replica.isLeader) return
+    if (controller!.nextDueMs <= nowMs) void controller!.runOnce(nowMs).catch(() => {})
+    leaderTurn(this.environment, member!, this.members!.directory, KEEPALIVE_MS * MAX_MISSED_KEEPALIVES)
   }
 
   private async sleep(): Promise<void> {
-    const { clock, stir } = this.place
+    const { clock, signalPendingWork } = this.environment
     const nowMs = clock.now()
-    const dueMs = this.member!.due(nowMs)
+    const dueMs = this.member!.nextDueMs(nowMs)
     if (dueMs <= nowMs) return
-    const byMs = this.ending?.byMs ?? dueMs
-    const untilMs = Math.max(nowMs, Math.min(dueMs, this.transfers!.due(), byMs))
+    const deadlineMs = this.stopping?.deadlineMs ?? dueMs
+    const untilMs = Math.max(nowMs, Math.min(dueMs, this.transfers!.nextDueMs(), deadlineMs))
     return new Promise((resolve) => {
       const wake = (): void => {
         clock.cancel(timer)
         this.wakeUp = null
-        stir()
+        signalPendingWork()
         resolve()
       }
       const timer = clock.after(untilMs - nowMs, wake)
@@ -439,24 +439,24 @@ class SimulatedMember implements Member {
   }
 
   private pause(ms: number): Promise<void> {
-    const { clock, stir } = this.place
+    const { clock, signalPendingWork } = this.environment
     return new Promise((resolve) => {
       clock.after(ms, () => {
-        stir()
+        signalPendingWork()
         resolve()
       })
     })
   }
 
-  private abandonLate(turn: number): void {
-    const { clock, stir } = this.place
+  private abandonTimedOut(turn: number): void {
+    const { clock, signalPendingWork } = this.environment
     clock.after(HOUSEKEEPING_MS, () => {
-      this.member!.abandonLate(clock.now())
+      this.member!.abandonTimedOut(clock.now())
       if (turn % FLUSH_EVERY === 0 && this.log!.failed === null) {
-        stir()
+        signalPendingWork()
         void this.log!.flush().catch(() => {})
       }
-      this.abandonLate(turn + 1)
+      this.abandonTimedOut(turn + 1)
     })
   }
 
@@ -479,15 +479,15 @@ class SimulatedMember implements Member {
   }
 
   finish(): void {
-    const { place } = this
-    if (this.member === null) place.stopped()
-    this.ending ??= { byMs: place.clock.now() + STOP_WAIT_MS, moved: false }
+    const { environment } = this
+    if (this.member === null) environment.stopped()
+    this.stopping ??= { deadlineMs: environment.clock.now() + STOP_WAIT_MS, moved: false }
     this.wakeUp?.()
   }
 
   change(request: MembershipRequest): void {
-    if (this.controller === null || !this.leads) return
-    this.place.note('change', CHANGES.indexOf(request.kind))
+    if (this.controller === null || !this.isLeader) return
+    this.environment.note('change', CHANGES.indexOf(request.kind))
     void this.controller.request(request)
     this.wakeUp?.()
   }

@@ -1,7 +1,7 @@
 // Wraps a simulated member's state machine to report each applied entry and restored snapshot to the
 // checkers, and to inject the selected canary.
 
-import type { Machine } from '../../replica/ready-loop/state-machine.ts'
+import type { StateMachine } from '../../replica/ready-loop/state-machine.ts'
 import type { Replica } from '../../replica/ready-loop/replica.ts'
 import { canaryMachine, canaryOrder } from '../canaries.ts'
 import type { NodeEnvironment } from '../host.ts'
@@ -9,19 +9,19 @@ import type { NodeEnvironment } from '../host.ts'
 /** `member` returns null during startup, when a restore is of the member's own snapshot. */
 export const observedMachine = (
   environment: NodeEnvironment,
-  swarm: Machine,
+  swarm: StateMachine,
   member: () => { readonly replica: Replica } | null,
-): Machine => {
-  const { witness } = environment
+): StateMachine => {
+  const { observer } = environment
   const machine = canaryMachine(environment.canary, environment.store, swarm)
   return canaryOrder(environment.canary, {
     apply: (index, term, data) => {
       machine.apply(index, term, data)
-      witness.applied(index, term, data)
+      observer.applied(index, term, data)
     },
     applied: (index) => machine.applied(index),
-    get keeps() {
-      return machine.keeps ?? Number.POSITIVE_INFINITY
+    get oldestNeededIndex() {
+      return machine.oldestNeededIndex ?? Number.POSITIVE_INFINITY
     },
     snapshot: () => {
       environment.note('snapshot', member()?.replica.applied ?? 0)
@@ -32,7 +32,7 @@ export const observedMachine = (
       const installing = member()?.replica.installing ?? null
       if (installing === null) return
       environment.note('installed', installing.index)
-      witness.restored(installing.index)
+      observer.restored(installing.index)
     },
   })
 }

@@ -12,7 +12,7 @@ import {
 import type { Rejection } from '../../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
 import type { FrameWriter } from '../../replica/transport/frame-writer.ts'
-import { IncomingStreams, OutgoingStreams, type StreamWire } from '../../replica/transport/stream.ts'
+import { IncomingStreams, OutgoingStreams, type StreamConnection } from '../../replica/transport/stream.ts'
 import type { StreamBegin, StreamOut, StreamSink } from '../../replica/transport/frames/types.ts'
 
 /** The incoming streams from one member over one connection. */
@@ -20,17 +20,17 @@ type Incoming = {
   readonly streams: IncomingStreams
   readonly decoder: FrameDecoder
   tail: Promise<void>
-  over: boolean
+  finished: boolean
 }
 
 export type StreamsOptions = {
-  readonly pen: FrameWriter
+  readonly writer: FrameWriter
   /** Returns the bulk connection to a member ID, or null if there is none. */
-  readonly wire: (to: number) => StreamWire | null
+  readonly wire: (to: number) => StreamConnection | null
   /** Called when an acknowledgement cannot be sent to a member. */
-  readonly unanswered: (member: number) => void
+  readonly onAckFailed: (member: number) => void
   /** Called for an incoming stream. Returns its sink or a rejection. */
-  readonly begun: (begin: StreamBegin) => StreamSink | Rejection
+  readonly onBegin: (begin: StreamBegin) => StreamSink | Rejection
 }
 
 export const isStream = (kind: number): boolean =>
@@ -49,7 +49,7 @@ export class Streams {
   open(to: number, group: number, head: Uint8Array, totalBytes: number): StreamOut {
     let streams = this.outgoing.get(to)
     if (streams === undefined) {
-      streams = new OutgoingStreams(this.o.pen, to, () => this.o.wire(to))
+      streams = new OutgoingStreams(this.o.writer, to, () => this.o.wire(to))
       this.outgoing.set(to, streams)
     }
     return streams.open(group, head, totalBytes)
@@ -57,29 +57,29 @@ export class Streams {
 
   /** Handles a stream frame or acknowledgement. `bytes` is the whole encoded frame. */
   receive(frame: Frame, bytes: Uint8Array): void {
-    if (frame.kind === STREAM_ACK) this.outgoing.get(frame.from)?.answered(frame)
+    if (frame.kind === STREAM_ACK) this.outgoing.get(frame.from)?.handleAck(frame)
     else this.enqueue(this.from(frame.from), bytes)
   }
 
   private from(member: number): Incoming {
-    const { pen, wire, begun, unanswered } = this.o
+    const { writer, wire, onBegin, onAckFailed } = this.o
     let incoming = this.incoming.get(member)
     if (incoming === undefined) {
       // Acknowledgements use the stream's own connection, so a failure to send one means that it has broken.
-      const ackSink = (): StreamWire => ({
+      const ackSink = (): StreamConnection => ({
         push: (...frame) => {
           const sent = wire(member)?.push(...frame) ?? false
-          if (!sent) unanswered(member)
+          if (!sent) onAckFailed(member)
           return sent
         },
         flush: () => {},
-        below: () => Promise.resolve(),
+        waitUntilBelow: () => Promise.resolve(),
       })
       incoming = {
-        streams: new IncomingStreams(pen, ackSink, member, begun),
+        streams: new IncomingStreams(writer, ackSink, member, onBegin),
         decoder: new FrameDecoder(MAX_FRAME_BYTES),
         tail: Promise.resolve(),
-        over: false,
+        finished: false,
       }
       this.incoming.set(member, incoming)
     }
@@ -89,17 +89,17 @@ export class Streams {
   /** Queues a frame behind the earlier ones. */
   private enqueue(incoming: Incoming, bytes: Uint8Array): void {
     incoming.tail = incoming.tail.then(() => {
-      if (incoming.over) return
+      if (incoming.finished) return
       incoming.decoder.push(bytes)
       const frame = incoming.decoder.next()
       if (frame === null) throw new Error('received a malformed stream frame')
-      return incoming.streams.take(frame)
+      return incoming.streams.receive(frame)
     })
   }
 
   /** Called when a member rejects this one. If it was sending a stream, it sees the connection break. */
   refused(member: number): void {
-    if (this.incoming.has(member)) this.o.unanswered(member)
+    if (this.incoming.has(member)) this.o.onAckFailed(member)
     this.broken(member)
   }
 
@@ -109,7 +109,7 @@ export class Streams {
     const incoming = this.incoming.get(member)
     if (incoming === undefined) return
     this.incoming.delete(member)
-    incoming.over = true
+    incoming.finished = true
     incoming.streams.broken('the connection broke')
   }
 }

@@ -42,16 +42,16 @@ export type CopiesOptions = {
   readonly cluster: Cluster
   readonly random: Random
   /** Returns true if no other fault is active. */
-  readonly calm: () => boolean
+  readonly isFaultFree: () => boolean
   readonly stopped: () => boolean
   /** Returns true if the cluster can afford to lose this member. */
-  readonly spares: (number: number) => boolean
+  readonly canLose: (number: number) => boolean
 }
 
 export class Copies {
   private readonly o: CopiesOptions
   /** Disk copies by node number, oldest first. */
-  private readonly kept = new Map<number, Copy[]>()
+  private readonly retained = new Map<number, Copy[]>()
 
   constructor(options: CopiesOptions) {
     this.o = options
@@ -62,44 +62,44 @@ export class Copies {
     const { cluster, random, stopped } = this.o
     cluster.clock.after(random.exponential(COPY_MS), () => {
       if (stopped()) return
-      for (const number of cluster.living()) this.keep(number)
+      for (const number of cluster.nodesWithDisk()) this.keep(number)
       this.collect()
     })
   }
 
   private keep(number: number): void {
-    const { disk, member } = this.o.cluster.seat(number)
+    const { disk, member } = this.o.cluster.node(number)
     // Skip members whose copies could not be detected: a new member without state knows no peers, and a sole
     // voter needs none.
     if (member?.serving !== true || member.others.length === 0) return
-    if (member.sets.some((voters) => voters.length === 1)) return
-    const copies = this.kept.get(number) ?? []
+    if (member.voterSets.some((voters) => voters.length === 1)) return
+    const copies = this.retained.get(number) ?? []
     copies.push({ disk: disk.copy(), batch: member.synced, nonce: member.nonce })
     if (copies.length > COPIES_KEPT) copies.shift()
-    this.kept.set(number, copies)
+    this.retained.set(number, copies)
   }
 
   /** Restarts a member from an older copy of its disk. Calls `done` whatever the outcome. */
   rollBack(number: number, done: () => void): void {
-    const { cluster, random, stopped, spares } = this.o
-    this.when(
-      () => this.settled(number) && this.oldest(number) !== null && spares(number),
+    const { cluster, random, stopped, canLose } = this.o
+    this.pollUntil(
+      () => this.settled(number) && this.oldest(number) !== null && canLose(number),
       HEALTHY_TIMEOUT_MS,
       (found) => {
         const copy = this.oldest(number)
         if (!found || copy === null) return done()
-        const own = this.setBack(number, copy)
+        const own = this.swapInCopy(number, copy)
         const returns = random.chance(0.5)
         const downMs = random.below(MAX_DOWN_MS)
         cluster.clock.after(downMs, () => {
           if (stopped()) return
-          this.when(
+          this.pollUntil(
             () => cluster.leader() !== 0,
             HEALTHY_TIMEOUT_MS,
             () => {
               if (stopped()) return
               cluster.start(number)
-              const over = (): void => (returns ? this.putBack(number, own, done) : done())
+              const over = (): void => (returns ? this.restoreOriginal(number, own, done) : done())
               this.expectRejected(number, 'restarted from an older copy of its disk', over)
             },
           )
@@ -108,17 +108,17 @@ export class Copies {
     )
   }
 
-  double(number: number, done: () => void): void {
-    const { cluster, random, spares } = this.o
-    this.when(
-      () => this.settled(number) && spares(number),
+  duplicate(number: number, done: () => void): void {
+    const { cluster, random, canLose } = this.o
+    this.pollUntil(
+      () => this.settled(number) && canLose(number),
       HEALTHY_TIMEOUT_MS,
       (found) => {
         if (!found) return done()
-        const older = this.kept.get(number)?.at(0)?.disk
-        const disk = older !== undefined && random.chance(0.3) ? older : cluster.seat(number).disk
+        const older = this.retained.get(number)?.at(0)?.disk
+        const disk = older !== undefined && random.chance(0.3) ? older : cluster.node(number).disk
         const where = random.pick(['elsewhere', 'aside', 'same address'])
-        const copy = this.copyBeside(number, disk, where === 'same address')
+        const copy = this.startCopy(number, disk, where === 'same address')
         if (copy === null) return done()
         if (where === 'aside') this.partitionWithFollower(copy.number, number)
         this.expectRejected(copy.number, `was started from a copy of m${number}'s disk`, done)
@@ -128,27 +128,27 @@ export class Copies {
   }
 
   /** Replaces a node's disk with an older copy. Returns the original disk. */
-  private setBack(number: number, { disk, batch }: Copy): VirtualDisk {
+  private swapInCopy(number: number, { disk, batch }: Copy): VirtualDisk {
     const { cluster } = this.o
-    const seat = cluster.seat(number)
+    const node = cluster.node(number)
     cluster.trace.note(number, 'setBack', batch)
-    cluster.down(seat, 'process')
-    const own = seat.disk
-    seat.disk = disk.copy()
-    seat.copied = true
+    cluster.down(node, 'process')
+    const own = node.disk
+    node.disk = disk.copy()
+    node.copied = true
     return own
   }
 
   /** Restores the original disk after the copy was rejected, and restarts the member. */
-  private putBack(number: number, own: VirtualDisk, done: () => void): void {
+  private restoreOriginal(number: number, own: VirtualDisk, done: () => void): void {
     const { cluster } = this.o
-    const seat = cluster.seat(number)
-    if (!seat.lost) {
+    const node = cluster.node(number)
+    if (!node.lost) {
       done()
       return
     }
     cluster.trace.note(number, 'putBack')
-    Object.assign(seat, { disk: own, copied: false, lost: false })
+    Object.assign(node, { disk: own, copied: false, lost: false })
     cluster.start(number)
     this.expectReadmitted(number, 'restarted from its original disk after its copy was rejected', done)
   }
@@ -157,12 +157,12 @@ export class Copies {
   private expectReadmitted(number: number, what: string, done: () => void): void {
     const { cluster } = this.o
     const isIn = (): boolean => {
-      const { member } = cluster.seat(number)
+      const { member } = cluster.node(number)
       const leader = cluster.leader()
       if (member === null || leader === 0 || !member.isFullyApplied || member.others.length === 0) return false
-      return leader === number || cluster.seat(leader).member!.remembered(member) >= 0
+      return leader === number || cluster.node(leader).member!.recordedBatchOf(member) >= 0
     }
-    this.when(isIn, READMISSION_TIMEOUT_MS, (is) => {
+    this.pollUntil(isIn, READMISSION_TIMEOUT_MS, (is) => {
       if (!is) cluster.checkers.fail(`m${number} ${what} and was not readmitted`)
       done()
     })
@@ -172,20 +172,20 @@ export class Copies {
    * Starts a copy of a node's disk, at a new address or, with `takes`, at the original's. Returns null if the
    * node limit is reached.
    */
-  private copyBeside(number: number, disk: VirtualDisk, takes: boolean): SimulatedNode | null {
+  private startCopy(number: number, disk: VirtualDisk, takes: boolean): SimulatedNode | null {
     const { cluster } = this.o
-    const original = cluster.seat(number)
-    const seat = cluster.addSeat(original.name, original.joins, disk)
-    if (seat === null) return null
-    seat.copied = true
-    seat.copyOf = number
-    cluster.trace.note(seat.number, 'doubles', number)
+    const original = cluster.node(number)
+    const node = cluster.addNode(original.name, original.joins, disk)
+    if (node === null) return null
+    node.copied = true
+    node.copyOf = number
+    cluster.trace.note(node.number, 'doubles', number)
     if (takes) {
-      cluster.trace.note(seat.number, 'takes', number)
-      cluster.connections.take(number, seat.number)
+      cluster.trace.note(node.number, 'takes', number)
+      cluster.connections.take(number, node.number)
     }
-    cluster.start(seat.number)
-    return seat
+    cluster.start(node.number)
+    return node
   }
 
   /**
@@ -194,12 +194,12 @@ export class Copies {
    */
   private partitionWithFollower(copy: number, original: number): void {
     const { cluster, random, stopped } = this.o
-    const { sets } = cluster.seat(cluster.leader()).member!
+    const { voterSets } = cluster.node(cluster.leader()).member!
     const others = cluster.members().filter((n) => n !== original && n !== cluster.leader())
-    if (others.length === 0 || sets.some((voters) => voters.length < MIN_VOTERS)) return
+    if (others.length === 0 || voterSets.some((voters) => voters.length < MIN_VOTERS)) return
     const pair = [copy, random.pick(others)]
     const links = pair.flatMap((one) =>
-      cluster.seats.filter((s) => !pair.includes(s.number)).map((s) => [one, s.number] as const),
+      cluster.nodes.filter((s) => !pair.includes(s.number)).map((s) => [one, s.number] as const),
     )
     for (const [a, b] of links) {
       cluster.cut(a, b)
@@ -208,16 +208,16 @@ export class Copies {
     cluster.clock.after(random.below(MAX_PARTITION_MS), () => {
       if (stopped()) return
       for (const [a, b] of links) {
-        cluster.mend(a, b)
-        cluster.mend(b, a)
+        cluster.restoreLink(a, b)
+        cluster.restoreLink(b, a)
       }
     })
   }
 
   private expectRejected(number: number, what: string, done: () => void): void {
     const { cluster } = this.o
-    this.when(
-      () => cluster.seat(number).lost,
+    this.pollUntil(
+      () => cluster.node(number).lost,
       REJECTION_TIMEOUT_MS,
       (refused) => {
         if (!refused) cluster.checkers.fail(`m${number} ${what} and was not rejected`)
@@ -228,38 +228,38 @@ export class Copies {
 
   /** Returns true if all members are up and known to the leader, and no membership change is in progress. */
   private settled(number: number): boolean {
-    const { cluster, calm } = this.o
+    const { cluster, isFaultFree } = this.o
     const leader = cluster.leader()
-    if (!calm() || leader === 0 || !cluster.members().includes(number)) return false
+    if (!isFaultFree() || leader === 0 || !cluster.members().includes(number)) return false
     const up = (n: number): boolean => {
-      const { member, clock, ending } = cluster.seat(n)
-      return member?.serving === true && !clock.standing && !ending
+      const { member, clock, stopping } = cluster.node(n)
+      return member?.serving === true && !clock.standing && !stopping
     }
     // A member that has not seen the end of a joint configuration still needs votes from both halves.
     const isUpToDate = (n: number): boolean => {
-      const { member } = cluster.seat(n)
+      const { member } = cluster.node(n)
       return member?.isFullyApplied === true && !member.joint && member.others.length > 0
     }
     // A member that is on hold because its previous incarnation may still be connected is not admitted yet.
-    const lead = cluster.seat(leader).member!
-    const counts = (n: number): boolean => n === leader || lead.remembered(cluster.seat(n).member!) >= 0
-    return cluster.living().every(up) && cluster.members().every(isUpToDate) && cluster.members().every(counts)
+    const lead = cluster.node(leader).member!
+    const counts = (n: number): boolean => n === leader || lead.recordedBatchOf(cluster.node(n).member!) >= 0
+    return cluster.nodesWithDisk().every(up) && cluster.members().every(isUpToDate) && cluster.members().every(counts)
   }
 
   /** Returns the oldest copy that every other member can detect as stale, or null if there is none. */
   private oldest(number: number): Copy | null {
     const { cluster } = this.o
-    const { member } = cluster.seat(number)
+    const { member } = cluster.node(number)
     if (member === null) return null
     const others = cluster.members().filter((n) => n !== number)
-    const minRemembered = Math.min(...others.map((n) => cluster.seat(n).member?.remembered(member) ?? -1))
-    return this.kept.get(number)?.find((c) => c.batch + MAX_UNSYNCED_BATCHES < minRemembered) ?? null
+    const minRemembered = Math.min(...others.map((n) => cluster.node(n).member?.recordedBatchOf(member) ?? -1))
+    return this.retained.get(number)?.find((c) => c.batch + MAX_UNSYNCED_BATCHES < minRemembered) ?? null
   }
 
   /**
    * Polls until the condition has held for `forMs` or the timeout expires, then calls `then` with the result.
    */
-  private when(
+  private pollUntil(
     condition: () => boolean,
     timeoutMs: number,
     then: (condition: boolean) => void,

@@ -18,23 +18,23 @@ const FAULTS = {
   isolateLeader: 5,
   partition: 2,
   oneWay: 3,
-  clog: 2,
+  stallLink: 2,
   storm: 2,
   slowDisk: 2,
   fullDisk: 1,
   failingDisk: 1,
   landingDisk: 1,
-  jump: 1,
+  jumpClock: 1,
   loseDisk: 2,
   members: 2,
   transfer: 2,
-  ambush: 2,
+  earlyVote: 2,
   interrupt: 3,
   midChange: 3,
-  twice: 2,
+  doubleElection: 2,
   restore: 2,
   rollBack: 2,
-  double: 2,
+  duplicate: 2,
 } as const
 export type Fault = keyof typeof FAULTS
 export const FAULT_KINDS = Object.keys(FAULTS) as Fault[]
@@ -42,12 +42,12 @@ export const FAULT_KINDS = Object.keys(FAULTS) as Fault[]
 export type Plan = {
   readonly kinds: readonly Fault[]
   /** Mean interval between the starts of two faults. */
-  readonly gapMs: number
+  readonly intervalMs: number
   /** Mean durations. Each fault picks one at random. */
-  readonly lastsMs: readonly number[]
+  readonly durationsMs: readonly number[]
   /** Maximum number of concurrent faults. */
-  readonly most: number
-  readonly weather: { loss: number; repeat: number; reorder: number; jitterMs: number }
+  readonly maxConcurrent: number
+  readonly networkConditions: { loss: number; repeat: number; reorder: number; jitterMs: number }
 }
 
 /**
@@ -61,14 +61,14 @@ const POLL_MS = 0.2
 const MAX_POLLS = 5000
 
 /** Time for which a lost member may go unnoticed, on any member's clock. */
-const UNNOTICED_MS = 4000
+const LOSS_DETECTION_MS = 4000
 /** Longer than an election timeout. */
-const USURPED_MS = 2400
+const LEADER_REPLACEMENT_MS = 2400
 /** Long enough for two elections, and for the restarted voters' waiting period between them. */
-const TWICE_MS = 6500
+const DOUBLE_ELECTION_MS = 6500
 
 /** Between half an election timeout and a whole one. */
-const AMBUSH_MS = 1000
+const EARLY_VOTE_MS = 1000
 
 /**
  * Draws a run's fault plan. It enables a random subset of faults, because mixing all of them hides some bugs.
@@ -78,10 +78,10 @@ export const drawPlan = (random: Random, only: readonly Fault[] | null): Plan =>
   const drawn = FAULT_KINDS.filter(() => random.chance(0.4))
   return {
     kinds: only ?? (drawn.length === 0 ? [random.pick(FAULT_KINDS)] : drawn),
-    gapMs: random.pick([500, 1000, 2500]),
-    lastsMs: random.pick([[300], [1500], [4000], [300, 4000]]),
-    most: random.pick([1, 2, 2, 3]),
-    weather: {
+    intervalMs: random.pick([500, 1000, 2500]),
+    durationsMs: random.pick([[300], [1500], [4000], [300, 4000]]),
+    maxConcurrent: random.pick([1, 2, 2, 3]),
+    networkConditions: {
       loss: random.pick([0, 0, 0.01, 0.05, 0.2]),
       repeat: random.pick([0, 0.02, 0.2]),
       reorder: random.pick([0, 0.1, 1]),
@@ -91,7 +91,7 @@ export const drawPlan = (random: Random, only: readonly Fault[] | null): Plan =>
 }
 
 export const describePlan = (plan: Plan): string =>
-  `faults: ${plan.kinds.join(' ')}; one every ${plan.gapMs} ms for ${plan.lastsMs.join(' or ')} ms, ${plan.most} at once`
+  `faults: ${plan.kinds.join(' ')}; one every ${plan.intervalMs} ms for ${plan.durationsMs.join(' or ')} ms, ${plan.maxConcurrent} at once`
 
 /** Starts and ends faults according to a plan, until `stop` is called. */
 export class Faults {
@@ -107,7 +107,7 @@ export class Faults {
   /** Time at which the last disk was lost. */
   private lostMs = Number.NEGATIVE_INFINITY
   /** Number of faults started. */
-  begun = 0
+  startedCount = 0
 
   constructor(cluster: Cluster, plan: Plan, random: Random) {
     this.cluster = cluster
@@ -117,12 +117,12 @@ export class Faults {
     this.copies = plan.kinds.some((k) => k === 'rollBack' || k === 'double')
       ? new Copies({
           ...{ cluster, random },
-          calm: () => this.active === 0,
+          isFaultFree: () => this.active === 0,
           stopped: () => this.stopped,
-          spares: (number) => this.spares(number),
+          canLose: (number) => this.canLose(number),
         })
       : null
-    this.setWeather(plan.weather)
+    this.setNetworkConditions(plan.networkConditions)
     this.next()
   }
 
@@ -132,43 +132,43 @@ export class Faults {
   }
 
   private next(): void {
-    this.cluster.clock.after(this.random.exponential(this.plan.gapMs), () => {
+    this.cluster.clock.after(this.random.exponential(this.plan.intervalMs), () => {
       if (this.stopped) return
-      if (this.active < this.plan.most && !this.exclusive) this.begin(this.random.pick(this.weights))
+      if (this.active < this.plan.maxConcurrent && !this.exclusive) this.begin(this.random.pick(this.weights))
       this.next()
     })
   }
 
   private begin(kind: Fault): void {
-    if (kind === 'restore') this.cluster.restores.ask()
+    if (kind === 'restore') this.cluster.restores.request()
     const end =
       kind === 'restore'
         ? null
         : kind === 'rollBack' || kind === 'double'
           ? this.copy(kind)
-          : this.cause(kind)
-    this.begun++
+          : this.startFault(kind)
+    this.startedCount++
     if (end === null) return
     this.active++
     // Isolate the leader long enough for another to be elected while it still considers itself the leader.
     const usurped = kind === 'isolateLeader' && this.random.chance(0.5)
-    const lasts = usurped ? USURPED_MS + this.random.below(USURPED_MS) : this.lasts()
+    const lasts = usurped ? LEADER_REPLACEMENT_MS + this.random.below(LEADER_REPLACEMENT_MS) : this.drawDuration()
     // Two-phase faults must last long enough for their second phase to be undone too.
-    const ms = kind === 'twice' ? TWICE_MS : kind === 'ambush' ? 2 * AMBUSH_MS + lasts : lasts
+    const ms = kind === 'twice' ? DOUBLE_ELECTION_MS : kind === 'ambush' ? 2 * EARLY_VOTE_MS + lasts : lasts
     this.cluster.clock.after(ms, () => {
       this.active--
       if (!this.stopped) end()
     })
   }
 
-  private lasts(): number {
-    return this.random.exponential(this.random.pick(this.plan.lastsMs))
+  private drawDuration(): number {
+    return this.random.exponential(this.random.pick(this.plan.durationsMs))
   }
 
   /** Starts a fault. Returns the function that ends it, or null if none is needed. */
-  private cause(kind: Exclude<Fault, 'rollBack' | 'double' | 'restore'>): (() => void) | null {
+  private startFault(kind: Exclude<Fault, 'rollBack' | 'double' | 'restore'>): (() => void) | null {
     const { cluster, random } = this
-    const living = cluster.living()
+    const living = cluster.nodesWithDisk()
     const one = random.pick(living)
     const leader = cluster.leader() === 0 ? one : cluster.leader()
     switch (kind) {
@@ -184,8 +184,8 @@ export class Faults {
       case 'powerCutAll':
         return this.crash(living, 'power')
       case 'standStill':
-        cluster.stand(one)
-        return () => cluster.goOn(one)
+        cluster.pause(one)
+        return () => cluster.resume(one)
       case 'isolate':
         return this.separate([one])
       case 'isolateLeader':
@@ -195,12 +195,12 @@ export class Faults {
       case 'oneWay':
         return this.oneWay(random.chance(0.5) ? leader : one)
       case 'clog':
-        return this.clog(one)
+        return this.stallLink(one)
       case 'storm':
         return this.storm()
       case 'slowDisk':
-        cluster.setPace(one, random.pick([10, 50, 200]))
-        return () => cluster.setPace(one, 1)
+        cluster.setDiskSpeed(one, random.pick([10, 50, 200]))
+        return () => cluster.setDiskSpeed(one, 1)
       case 'fullDisk':
         return this.breakDisk(one, 'full')
       case 'failingDisk':
@@ -208,7 +208,7 @@ export class Faults {
       case 'landingDisk':
         return this.breakDisk(one, 'fails-but-lands')
       case 'jump':
-        cluster.jump(one, random.below(JUMP_MS))
+        cluster.jumpClock(one, random.below(JUMP_MS))
         return null
       case 'loseDisk':
         return this.loseDisk(one)
@@ -219,19 +219,19 @@ export class Faults {
         this.changeMembers()
         return null
       case 'ambush':
-        return this.ambush(leader)
+        return this.earlyVote(leader)
       case 'twice':
-        return this.twice(leader)
+        return this.doubleElection(leader)
       case 'interrupt':
-        return this.when(
-          () => cluster.parked() > 0,
+        return this.pollUntil(
+          () => cluster.pendingCommits() > 0,
           () => this.forceLeaderChange(),
         )
       case 'midChange':
         this.changeMembers()
-        return this.when(
-          () => cluster.leader() !== 0 && cluster.seat(cluster.leader()).member!.joint,
-          () => (random.chance(0.3) ? this.crash(cluster.living(), 'power') : this.forceLeaderChange()),
+        return this.pollUntil(
+          () => cluster.leader() !== 0 && cluster.node(cluster.leader()).member!.joint,
+          () => (random.chance(0.3) ? this.crash(cluster.nodesWithDisk(), 'power') : this.forceLeaderChange()),
         )
     }
   }
@@ -239,19 +239,19 @@ export class Faults {
   private copy(kind: 'rollBack' | 'double'): null {
     const { cluster, copies, random } = this
     const leader = cluster.leader()
-    const one = leader !== 0 && random.chance(0.3) ? leader : random.pick(cluster.living())
-    const { name } = cluster.seat(one)
+    const one = leader !== 0 && random.chance(0.3) ? leader : random.pick(cluster.nodesWithDisk())
+    const { name } = cluster.node(one)
     this.exclusive = true
-    cluster.quiet = true
+    cluster.postponeUpgrades = true
     const over = (): void => {
       this.exclusive = false
-      cluster.quiet = false
+      cluster.postponeUpgrades = false
     }
-    if (kind === 'double') copies!.double(one, over)
+    if (kind === 'double') copies!.duplicate(one, over)
     else
       copies!.rollBack(one, () => {
         over()
-        if (!cluster.seat(one).lost) return
+        if (!cluster.node(one).lost) return
         this.lostMs = cluster.clock.now()
         if (random.chance(0.8)) this.replace(name)
       })
@@ -270,18 +270,18 @@ export class Faults {
    * Isolates the leader, then isolates its successor as soon as that is elected. The other voters restart and
    * rejoin the first leader.
    */
-  private twice(leader: number): () => void {
+  private doubleElection(leader: number): () => void {
     const { cluster } = this
     const heal = this.separate([leader])
     let healed = false
-    const end = this.when(
-      () => cluster.seats.some((s) => s.number !== leader && s.member?.elected === true),
+    const end = this.pollUntil(
+      () => cluster.nodes.some((s) => s.number !== leader && s.member?.elected === true),
       () => {
-        const next = cluster.seats.find((s) => s.number !== leader && s.member?.elected === true)!.number
+        const next = cluster.nodes.find((s) => s.number !== leader && s.member?.elected === true)!.number
         const healNext = this.separate([next])
         heal()
         healed = true
-        for (const number of cluster.living().filter((n) => n !== leader && n !== next)) {
+        for (const number of cluster.nodesWithDisk().filter((n) => n !== leader && n !== next)) {
           cluster.crash(number, 'process')
           cluster.start(number)
         }
@@ -317,7 +317,7 @@ export class Faults {
    * Polls until the condition holds, then calls `act`. Returns a function that cancels the polling and undoes
    * `act`.
    */
-  private when(condition: () => boolean, act: () => () => void, polls = MAX_POLLS): () => void {
+  private pollUntil(condition: () => boolean, act: () => () => void, polls = MAX_POLLS): () => void {
     let end = (): void => {}
     let over = false
     const poll = (left: number): void => {
@@ -342,7 +342,7 @@ export class Faults {
   /** Partitions `some` from all other nodes, in both directions. */
   private separate(some: readonly number[]): () => void {
     const { cluster } = this
-    const rest = cluster.seats.map((s) => s.number).filter((n) => !some.includes(n))
+    const rest = cluster.nodes.map((s) => s.number).filter((n) => !some.includes(n))
     const links = some.flatMap((a) =>
       rest.flatMap((b) => [
         [a, b],
@@ -351,14 +351,14 @@ export class Faults {
     ) as [number, number][]
     for (const [a, b] of links) cluster.cut(a, b)
     return () => {
-      for (const [a, b] of links) cluster.mend(a, b)
+      for (const [a, b] of links) cluster.restoreLink(a, b)
     }
   }
 
   /** Cuts a node's links in one direction, to or from either all other nodes or a single one. */
   private oneWay(one: number): () => void {
     const { cluster, random } = this
-    const others = cluster.seats.map((s) => s.number).filter((n) => n !== one)
+    const others = cluster.nodes.map((s) => s.number).filter((n) => n !== one)
     const targets = random.chance(0.5) ? others : [random.pick(others)]
     const links = (random.chance(0.5) ? targets.map((n) => [one, n]) : targets.map((n) => [n, one])) as [
       number,
@@ -366,7 +366,7 @@ export class Faults {
     ][]
     for (const [a, b] of links) cluster.cut(a, b)
     return () => {
-      for (const [a, b] of links) cluster.mend(a, b)
+      for (const [a, b] of links) cluster.restoreLink(a, b)
     }
   }
 
@@ -374,13 +374,13 @@ export class Faults {
    * Tests the voters' wait after a restart. First cuts candidates off from the leader, then cuts off and
    * restarts the voters while the leader still holds its lease.
    */
-  private ambush(leader: number): () => void {
+  private earlyVote(leader: number): () => void {
     const { cluster, random } = this
-    const others = random.shuffle(cluster.living().filter((n) => n !== leader))
-    const voters = others.slice(0, Math.floor(cluster.seats.length / 2))
+    const others = random.shuffle(cluster.nodesWithDisk().filter((n) => n !== leader))
+    const voters = others.slice(0, Math.floor(cluster.nodes.length / 2))
     const candidates = others.slice(voters.length)
     const ends = [this.separateFrom(leader, candidates)]
-    cluster.clock.after(AMBUSH_MS + random.below(AMBUSH_MS), () => {
+    cluster.clock.after(EARLY_VOTE_MS + random.below(EARLY_VOTE_MS), () => {
       if (this.stopped) return
       ends.push(this.separateFrom(leader, voters))
       for (const number of voters) {
@@ -401,19 +401,19 @@ export class Faults {
     }
     return () => {
       for (const n of others) {
-        cluster.mend(one, n)
-        cluster.mend(n, one)
+        cluster.restoreLink(one, n)
+        cluster.restoreLink(n, one)
       }
     }
   }
 
-  private clog(one: number): null {
+  private stallLink(one: number): null {
     const { cluster, random } = this
-    for (const { number } of cluster.seats)
+    for (const { number } of cluster.nodes)
       if (number !== one && random.chance(0.7)) {
-        const ms = Math.ceil(this.lasts())
-        if (random.chance(0.5)) cluster.clog(one, number, ms)
-        else cluster.clog(number, one, ms)
+        const ms = Math.ceil(this.drawDuration())
+        if (random.chance(0.5)) cluster.stallLink(one, number, ms)
+        else cluster.stallLink(number, one, ms)
         // The delay ends on its own.
         this.active++
         cluster.clock.after(ms, () => this.active--)
@@ -423,16 +423,16 @@ export class Faults {
 
   private storm(): () => void {
     const { random } = this
-    this.setWeather({
+    this.setNetworkConditions({
       loss: random.pick([0.1, 0.3, 0.6]),
       repeat: random.pick([0, 0.3]),
       reorder: random.pick([0, 0.5]),
       jitterMs: random.pick([1, 20, 200]),
     })
-    return () => this.setWeather(this.plan.weather)
+    return () => this.setNetworkConditions(this.plan.networkConditions)
   }
 
-  private setWeather({ loss, repeat, reorder, jitterMs }: Plan['weather']): void {
+  private setNetworkConditions({ loss, repeat, reorder, jitterMs }: Plan['networkConditions']): void {
     const { cluster } = this
     cluster.connections.network.weather = { delayMs: 0.2, jitterMs, loss, repeat, reorder }
     cluster.trace.note(0, 'weather', 100 * loss, 100 * repeat, 100 * reorder, jitterMs)
@@ -451,23 +451,23 @@ export class Faults {
    */
   private loseDisk(one: number): null {
     const { cluster, random } = this
-    if (!this.spares(one)) return null
+    if (!this.canLose(one)) return null
     cluster.loseDisk(one)
     this.lostMs = cluster.clock.now()
-    if (random.chance(0.8)) this.replace(cluster.seat(one).name)
+    if (random.chance(0.8)) this.replace(cluster.node(one).name)
     return null
   }
 
   /** Returns true if the cluster keeps a majority without this node. */
-  private spares(one: number): boolean {
+  private canLose(one: number): boolean {
     const { cluster } = this
     const leader = cluster.leader()
     if (leader === 0) return false
-    const { sets, others, level } = cluster.seat(leader).member!
+    const { voterSets, others, level: clusterVersion } = cluster.node(leader).member!
     // An unapplied entry may be removing a member, which would leave fewer.
-    if (!level) return false
-    const isLeft = (n: number): boolean => n !== one && !cluster.seat(n).lost
-    return ![...sets, others].some((all) => 2 * all.filter(isLeft).length <= all.length)
+    if (!clusterVersion) return false
+    const isLeft = (n: number): boolean => n !== one && !cluster.node(n).lost
+    return ![...voterSets, others].some((all) => 2 * all.filter(isLeft).length <= all.length)
   }
 
   /**
@@ -476,21 +476,21 @@ export class Faults {
    */
   private changeMembers(): void {
     const { cluster, random } = this
-    const names = random.shuffle(cluster.members().map((n) => cluster.seat(n).name))
+    const names = random.shuffle(cluster.members().map((n) => cluster.node(n).name))
     const what = random.below(4)
-    if ((what === 0 || what === 2) && cluster.clock.now() < this.lostMs + UNNOTICED_MS) return
+    if ((what === 0 || what === 2) && cluster.clock.now() < this.lostMs + LOSS_DETECTION_MS) return
     switch (what) {
       case 0:
-        cluster.change({ kind: 'demote', who: names.slice(0, 2) })
+        cluster.change({ kind: 'demote', target: names.slice(0, 2) })
         break
       case 1:
-        cluster.change({ kind: 'promote', who: names.slice(0, 2) })
+        cluster.change({ kind: 'promote', target: names.slice(0, 2) })
         break
       case 2:
-        cluster.change({ kind: 'remove', who: names[0]! })
+        cluster.change({ kind: 'remove', target: names[0]! })
         break
       default:
-        cluster.join(`x${cluster.seats.length}`)
+        cluster.join(`x${cluster.nodes.length}`)
     }
   }
 }

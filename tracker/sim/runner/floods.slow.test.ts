@@ -8,8 +8,8 @@ import { flood, SOURCES } from './floods.ts'
 
 for (const source of Object.keys(SOURCES) as (keyof typeof SOURCES)[])
   test(`during a flood from ${source}, all other clients are stored on every replica`, async () => {
-    const { violation, neighbours, flood: flooded } = await flood(1, source)
+    const { violation, neighbors, flood: flooded } = await flood(1, source)
     assert.equal(violation, null)
-    assert.equal(neighbours.answered, neighbours.asked)
-    assert.ok(flooded.held > flooded.answered / 4, `${flooded.held} of ${flooded.answered} announces were rate-limited`)
+    assert.equal(neighbors.responded, neighbors.requests)
+    assert.ok(flooded.rateLimited > flooded.responded / 4, `${flooded.rateLimited} of ${flooded.responded} announces were rate-limited`)
   })

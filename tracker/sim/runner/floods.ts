@@ -34,7 +34,7 @@ export const SOURCES = {
 const THRESHOLD = 100
 const FLOOD_RATE = 1000
 const FLOOD_MS = 6000
-const NEIGHBOURS = 500
+const NEIGHBORS = 500
 /** Time over which the peers behind one address arrive, and the idle time that follows. */
 const ARRIVAL_MS = 10_000
 const QUIET_MS = 30_000
@@ -42,7 +42,7 @@ const QUIET_MS = 30_000
  * Interval between those peers' announces during the flood. One in so many announces (next constant) changes
  * the peer's state.
  */
-const NEIGHBOUR_MS = 50
+const NEIGHBOR_MS = 50
 const CHANGE_EVERY = 16
 /** Delay before an unanswered request is retried. */
 const RETRY_MS = 1500
@@ -57,33 +57,33 @@ type AnnounceFields = {
 }
 
 /** One client that sends announces on behalf of many peers. */
-class Crowd implements SimulatedClient {
-  asked = 0
-  answered = 0
+class FloodClient implements SimulatedClient {
+  requests = 0
+  responded = 0
   private readonly world: WorkloadWorld
   private readonly number: number
-  private readonly floods: boolean
+  private readonly isFlood: boolean
   private readonly ids = new Map<number, bigint>()
   private readonly waiting = new Map<number, { from: Endpoint; request: Request }>()
 
   constructor(cluster: Cluster, number: number, floods: boolean) {
     this.world = cluster.world
     this.number = number
-    this.floods = floods
-    cluster.crowds.set(number, this)
+    this.isFlood = floods
+    cluster.floodClients.set(number, this)
   }
 
-  say(member: number, { address, port, infoHash, peerId, event, left }: AnnounceFields): void {
-    const transactionId = transactionOf(this.number, ++this.asked)
+  nextTotals(member: number, { address, port, infoHash, peerId, event, left }: AnnounceFields): void {
+    const transactionId = transactionOf(this.number, ++this.requests)
     const peer = peerName(false, [address], 0, port)
     const of = { swarms: [firstWord(infoHash)], peer, v6: false, leave: false, seeder: left === 0n }
-    this.world.checkers.asks({ transaction: transactionId, kind: 'announce', ...of, floods: this.floods })
+    this.world.checkers.registerRequest({ transaction: transactionId, kind: 'announce', ...of, isFlood: this.isFlood })
     const from = { family: 4, address: [address], port } as const
     const request: Request = {
       ...{ kind: 'announce', connectionId: 0n, transactionId, infoHash, peerId, event, left },
       ...{ downloaded: 0n, uploaded: 0n, ip: 0, numWant: 200 },
       // Key 0 skips the lookup for a moved peer, which makes the flood faster to simulate.
-      key: this.floods ? 0 : address ^ port,
+      key: this.isFlood ? 0 : address ^ port,
       // Swap the bytes, because the checkers read ports in memory order.
       port: ((port & 0xff) << 8) | (port >>> 8),
       urlData: new Uint8Array(0),
@@ -105,7 +105,7 @@ class Crowd implements SimulatedClient {
     world.send(number, member, from, bytes)
     const others = world.members()
     const next = others[(others.indexOf(member) + 1) % others.length]!
-    if (!this.floods) world.clock.after(RETRY_MS, () => this.send(next, transactionId))
+    if (!this.isFlood) world.clock.after(RETRY_MS, () => this.send(next, transactionId))
   }
 
   receive(member: number, to: Endpoint, bytes: Uint8Array): void {
@@ -117,7 +117,7 @@ class Crowd implements SimulatedClient {
       return
     }
     this.waiting.delete(response.transactionId)
-    if (response.kind === 'announce') this.answered++
+    if (response.kind === 'announce') this.responded++
   }
 }
 
@@ -135,15 +135,15 @@ const every = (clock: VirtualClock, ms: number, turn: (n: number) => void): (() 
   }
 }
 
-export type Flooded = {
+export type FloodOutcome = {
   /** The first violated invariant, or null. */
   readonly violation: string | null
-  readonly neighbours: { readonly asked: number; readonly answered: number }
+  readonly neighbors: { readonly requests: number; readonly responded: number }
   /** Number of flood announces that got a response, and how many of those were not stored. */
-  readonly flood: { readonly answered: number; readonly held: number }
+  readonly flood: { readonly responded: number; readonly rateLimited: number }
 }
 
-export const flood = async (seed: number, source: keyof typeof SOURCES): Promise<Flooded> => {
+export const flood = async (seed: number, source: keyof typeof SOURCES): Promise<FloodOutcome> => {
   const random = new Random(seed)
   const cluster = new Cluster({
     ...{ seed: random.word(), members: 3, maxVoters: 3, clients: 10, swarms: 4, pauseMs: 2000 },
@@ -159,29 +159,29 @@ export const flood = async (seed: number, source: keyof typeof SOURCES): Promise
   cluster.begin()
   await until(cluster, () => cluster.leader() !== 0)
 
-  const neighbours = new Crowd(cluster, 1001, false)
-  const peers = Array.from({ length: NEIGHBOURS }, (_, i) => ({
+  const neighbors = new FloodClient(cluster, 1001, false)
+  const peers = Array.from({ length: NEIGHBORS }, (_, i) => ({
     ...{ address: 0x01010132, port: 1000 + i, peerId: random.bytes(20), left: 1000n },
     infoHash: infoHashes[i % infoHashes.length]!,
   }))
-  const coming = every(clock, ARRIVAL_MS / NEIGHBOURS, (n) => {
-    if (n < NEIGHBOURS) neighbours.say(1 + (n % 3), { ...peers[n]!, event: EVENT_STARTED })
+  const coming = every(clock, ARRIVAL_MS / NEIGHBORS, (n) => {
+    if (n < NEIGHBORS) neighbors.nextTotals(1 + (n % 3), { ...peers[n]!, event: EVENT_STARTED })
   })
   await pass(ARRIVAL_MS + QUIET_MS)
   coming()
 
-  const flooding = new Crowd(cluster, 1002, true)
+  const flooding = new FloodClient(cluster, 1002, true)
   const torrent = random.bytes(20)
   const target = random.pick(cluster.members().filter((n) => n !== cluster.leader()))
   const ends = [
-    every(clock, NEIGHBOUR_MS, (n) => {
-      const one = peers[n % NEIGHBOURS]!
+    every(clock, NEIGHBOR_MS, (n) => {
+      const one = peers[n % NEIGHBORS]!
       if (n % CHANGE_EVERY === 0) one.left = 0n
-      neighbours.say(target, { ...one, event: n % CHANGE_EVERY === 0 ? EVENT_COMPLETED : EVENT_NONE })
+      neighbors.nextTotals(target, { ...one, event: n % CHANGE_EVERY === 0 ? EVENT_COMPLETED : EVENT_NONE })
     }),
     every(clock, 1000 / FLOOD_RATE, (n) => {
       const of = { address: SOURCES[source](n), port: 1000 + (n % 60_000), peerId: random.bytes(20) }
-      flooding.say(target, { ...of, infoHash: torrent, event: EVENT_STARTED, left: 1000n })
+      flooding.nextTotals(target, { ...of, infoHash: torrent, event: EVENT_STARTED, left: 1000n })
     }),
   ]
   await pass(FLOOD_MS / 2)
@@ -192,7 +192,7 @@ export const flood = async (seed: number, source: keyof typeof SOURCES): Promise
   cluster.end()
   return {
     violation: checkers.violation,
-    neighbours: { asked: neighbours.asked, answered: neighbours.answered },
-    flood: { answered: flooding.answered, held: checkers.held },
+    neighbors: { requests: neighbors.requests, responded: neighbors.responded },
+    flood: { responded: flooding.responded, rateLimited: checkers.rateLimited },
   }
 }

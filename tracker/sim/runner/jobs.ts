@@ -47,25 +47,25 @@ const runInChild = (child: ChildProcess, run: RunOptions): Promise<Outcome> =>
     const ended = (code: number | null, signal: string | null): void => {
       child.off('message', onOutcome)
       if (child.connected) child.disconnect()
-      resolve(died(`the worker process exited: ${signal ?? `code ${code}`}`))
+      resolve(crashedOutcome(`the worker process exited: ${signal ?? `code ${code}`}`))
     }
     child.once('message', onOutcome as (message: unknown) => void)
     child.once('exit', ended)
     child.send(run)
   })
 
-const died = (violation: string): Outcome => ({
+const crashedOutcome = (violation: string): Outcome => ({
   violation,
   plan: 'the fault plan is unknown',
   trace: [],
   hash: 0,
   events: 0,
-  answers: 0,
+  responses: 0,
   changes: 0,
   faults: 0,
   counts: new Map(),
   ms: 0,
-  healedMs: 0,
+  recoveryMs: 0,
 })
 
 // Entry point of the worker process.

@@ -57,11 +57,11 @@ test('the summary lists failures by seed with replay commands, and ends with the
   const o = readOptions(['--members', '3', '--jobs', '1'], 0)!
   const outcome = {
     violation: null,
-    answers: 0,
+    responses: 0,
     changes: 0,
     faults: 0,
     ms: 0,
-    healedMs: 0,
+    recoveryMs: 0,
     counts: new Map(),
   }
   const end = { plan: '', trace: [], hash: 0, events: 0 }

@@ -7,7 +7,7 @@ import type { EventKind } from '../env/trace.ts'
 import { FAULT_KINDS, type Fault } from './faults.ts'
 import type { Outcome, RunOptions } from './run.ts'
 
-const folded = (names: readonly string[]): string =>
+const wrapNames = (names: readonly string[]): string =>
   [names.slice(0, 11), names.slice(11)].map((some) => `\n                   ${some.join(' ')}`).join('')
 
 export const USAGE = `Usage: npm run sim -- tracker [options]
@@ -25,7 +25,7 @@ Runs tracker clusters in a deterministic simulation with injected faults. The se
 ${Object.entries(CANARIES)
   .map(([name, what]) => `                   ${name.padEnd(24)} ${what}`)
   .join('\n')}
-  --faults A,B   Inject only the listed faults. Available faults:${folded(FAULT_KINDS)}
+  --faults A,B   Inject only the listed faults. Available faults:${wrapNames(FAULT_KINDS)}
   --trace        Print every event. Implies --jobs 1.
 
 Exit codes: 0 if all seeds passed, 1 if any seed failed, 2 for invalid options.
@@ -150,7 +150,7 @@ export const describeFailure = (run: Run, outcome: Outcome): string =>
     '',
     `FAILED  seed ${run.seed}: ${outcome.violation}`,
     `  ${outcome.plan}`,
-    `  after ${(outcome.ms / 1000).toFixed(3)} s: ${outcome.faults} faults, ${outcome.answers} responses`,
+    `  after ${(outcome.ms / 1000).toFixed(3)} s: ${outcome.faults} faults, ${outcome.responses} responses`,
     '  the last events of each member:',
     ...outcome.trace.slice(-TRACE_LINES).map((line) => `  ${line}`),
     `  to reproduce: ${replay(run)}`,
@@ -158,7 +158,7 @@ export const describeFailure = (run: Run, outcome: Outcome): string =>
   ].join('\n')
 
 /** Events counted in the summary, which shows whether the runs exercised them. */
-const COUNTED: readonly (readonly [EventKind, string])[] = [
+const SUMMARY_EVENTS: readonly (readonly [EventKind, string])[] = [
   ['leads', 'reigns'],
   ['restored', 'starts'],
   ['crash', 'crashes'],
@@ -179,12 +179,12 @@ const COUNTED: readonly (readonly [EventKind, string])[] = [
 /** Totals over many runs. */
 export class RunTotals {
   passed = 0
-  readonly failed: { readonly run: Run; readonly sentence: string }[] = []
-  private answers = 0
+  readonly failed: { readonly run: Run; readonly message: string }[] = []
+  private responses = 0
   private changes = 0
   private faults = 0
   private simulatedMs = 0
-  private slowest = { healedMs: 0, seed: 0 }
+  private slowest = { recoveryMs: 0, seed: 0 }
   private readonly counts = new Map<EventKind, number>()
 
   get runs(): number {
@@ -192,15 +192,15 @@ export class RunTotals {
   }
 
   add(run: Run, outcome: Outcome): void {
-    this.answers += outcome.answers
+    this.responses += outcome.responses
     this.changes += outcome.changes
     this.faults += outcome.faults
     this.simulatedMs += outcome.ms
     for (const [kind, n] of outcome.counts) this.counts.set(kind, (this.counts.get(kind) ?? 0) + n)
-    if (outcome.healedMs > this.slowest.healedMs)
-      this.slowest = { healedMs: outcome.healedMs, seed: run.seed }
+    if (outcome.recoveryMs > this.slowest.recoveryMs)
+      this.slowest = { recoveryMs: outcome.recoveryMs, seed: run.seed }
     if (outcome.violation === null) this.passed++
-    else this.failed.push({ run, sentence: outcome.violation.split('\n')[0]! })
+    else this.failed.push({ run, message: outcome.violation.split('\n')[0]! })
   }
 
   /** Returns a one-line progress report. */
@@ -215,12 +215,12 @@ export class RunTotals {
       ...(failed.length > 0 ? ['failed seeds:'] : []),
       ...failed
         .toSorted((a, b) => a.run.seed - b.run.seed)
-        .map(({ run, sentence }) => `  ${run.seed}  ${sentence}\n    ${replay(run)}`),
+        .map(({ run, message }) => `  ${run.seed}  ${message}\n    ${replay(run)}`),
       `${runs} schedules of ${members} members in ${seconds.toFixed(1)} s, ${o.jobs} in parallel: ` +
         `${(runs / seconds).toFixed(1)} schedules/s; ${(this.simulatedMs / 3_600_000).toFixed(2)} hours simulated, ` +
-        `${this.faults} faults, ${this.changes} changes, ${this.answers} responses; ` +
-        `slowest recovery: ${(slowest.healedMs / 1000).toFixed(1)} s (seed ${slowest.seed})`,
-      COUNTED.map(([kind, name]) => `${counts.get(kind) ?? 0} ${name}`).join(', '),
+        `${this.faults} faults, ${this.changes} changes, ${this.responses} responses; ` +
+        `slowest recovery: ${(slowest.recoveryMs / 1000).toFixed(1)} s (seed ${slowest.seed})`,
+      SUMMARY_EVENTS.map(([kind, name]) => `${counts.get(kind) ?? 0} ${name}`).join(', '),
       `sim: ${this.passed} passed, ${failed.length} failed`,
     ]
   }

@@ -28,26 +28,26 @@ export type Outcome = {
   readonly trace: readonly string[]
   readonly hash: number
   readonly events: number
-  readonly answers: number
+  readonly responses: number
   readonly changes: number
   readonly faults: number
   /** Number of events of each kind. */
   readonly counts: ReadonlyMap<EventKind, number>
   /** Total simulated time. `healedMs` is the part from healing to full recovery. */
   readonly ms: number
-  readonly healedMs: number
+  readonly recoveryMs: number
 }
 
 const TICK_MS = 100
 /** Time limit after healing for all clients to get a response and all members to converge. */
-export const PROGRESS_MS = 30_000
+export const PROGRESS_TIMEOUT_MS = 30_000
 /** Time limit for an undisturbed cluster to bootstrap. */
 const BOOTSTRAP_TIMEOUT_MS = 10_000
 const QUIET_MS = 500
 /** Event limit that detects a livelock. */
 const MAX_EVENTS = 2_000_000
 
-let shared: { core: Core; chance: { unit(): number } } | null = null
+let shared: { core: Core; random: { unit(): number } } | null = null
 
 /**
  * Returns the core that all runs of a process share, after pointing its random source at this run's
@@ -55,16 +55,16 @@ let shared: { core: Core; chance: { unit(): number } } | null = null
  */
 export const coreFor = async (random: Random): Promise<Core> => {
   if (shared === null) {
-    const chance = { unit: () => 0.5 }
+    const randomSource = { unit: () => 0.5 }
     let now = 0
     const core = await loadCore({
-      random: () => chance.unit(),
+      random: () => randomSource.unit(),
       now: () => (now += 0.001),
       reserveBytes: 16 * 1024 * 1024,
     })
-    shared = { core, chance }
+    shared = { core, random: randomSource }
   }
-  shared.chance.unit = () => random.unit()
+  shared.random.unit = () => random.unit()
   return shared.core
 }
 
@@ -95,7 +95,7 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
   })
   const { checkers, trace, clock } = cluster
   // Use a separate generator, so that existing seeds keep their behavior.
-  cluster.passkeys.on = new Random(~options.seed).chance(0.6)
+  cluster.passkeys.enabled = new Random(~options.seed).chance(0.6)
   cluster.begin()
   // Most runs bootstrap before the faults start.
   if (random.chance(0.8))
@@ -104,7 +104,7 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
   const ends = clock.now() + options.ticks * TICK_MS
   await until(cluster, () => clock.next() > ends)
   faults.stop()
-  const healedMs = checkers.violation === null ? await heal(cluster) : 0
+  const recoveryMs = checkers.violation === null ? await heal(cluster) : 0
   cluster.end()
   if (checkers.violation?.includes(RaftPanic.name)) shared = null
   return {
@@ -113,12 +113,12 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
     trace: trace.last(),
     hash: trace.hash,
     events: trace.events,
-    answers: checkers.answers,
+    responses: checkers.responses,
     changes: checkers.changes,
-    faults: faults.begun,
+    faults: faults.startedCount,
     counts: trace.counts,
     ms: clock.now(),
-    healedMs,
+    recoveryMs,
   }
 }
 
@@ -144,20 +144,20 @@ export const heal = async (cluster: Cluster): Promise<number> => {
   const { clock, checkers, clients } = cluster
   cluster.heal()
   const from = clock.now()
-  const before = clients.map((c) => c.answered)
+  const before = clients.map((c) => c.responded)
   const clearMs = Math.max(from, cluster.connections.network.arrivedMs)
-  const timedOut = (): boolean => clock.next() > clearMs + PROGRESS_MS
-  await until(cluster, () => timedOut() || clients.every((c, i) => c.answered > before[i]!))
+  const timedOut = (): boolean => clock.next() > clearMs + PROGRESS_TIMEOUT_MS
+  await until(cluster, () => timedOut() || clients.every((c, i) => c.responded > before[i]!))
   clients.forEach((c, i) => {
-    if (c.answered === before[i]! && checkers.violation === null)
-      checkers.fail(`no progress: client ${c.number} got no response within ${PROGRESS_MS} ms after the faults were cleared`)
+    if (c.responded === before[i]! && checkers.violation === null)
+      checkers.fail(`no progress: client ${c.number} got no response within ${PROGRESS_TIMEOUT_MS} ms after the faults were cleared`)
   })
-  for (const client of clients) client.rest()
+  for (const client of clients) client.stopRequesting()
   // Compare applied indexes too, because membership changes are not in the history but do affect the table.
   const converged = (): boolean =>
     cluster.leader() !== 0 &&
     cluster.members().every((n) => checkers.appliedBy(n) === checkers.length) &&
-    new Set(cluster.members().map((n) => cluster.seat(n).member?.applied)).size === 1 &&
+    new Set(cluster.members().map((n) => cluster.node(n).member?.applied)).size === 1 &&
     clients.every((c) => !c.busy)
   // Check twice, with a pause in between for messages in flight.
   for (let round = 0; round < 2; round++) {
@@ -167,12 +167,12 @@ export const heal = async (cluster: Cluster): Promise<number> => {
     if (converged() || checkers.violation !== null) continue
     const applied = cluster.members().map((n) => `m${n} ${checkers.appliedBy(n)}`)
     checkers.fail(
-      `no progress: ${PROGRESS_MS} ms after the faults were cleared, members have applied ${applied.join(', ')} of ${checkers.length} entries`,
+      `no progress: ${PROGRESS_TIMEOUT_MS} ms after the faults were cleared, members have applied ${applied.join(', ')} of ${checkers.length} entries`,
     )
   }
-  for (const { number, copied, lost } of cluster.seats)
+  for (const { number, copied, lost } of cluster.nodes)
     if (copied && !lost) checkers.fail(`m${number} restarted from an older copy of its disk and was admitted`)
-  if (checkers.violation === null) checkers.final(cluster.members(), cluster.passkeys.told)
+  if (checkers.violation === null) checkers.checkFinalState(cluster.members(), cluster.passkeys.acknowledged)
   cluster.trace.note(0, 'calm')
   return clock.now() - from
 }

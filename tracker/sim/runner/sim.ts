@@ -7,7 +7,7 @@ import { describeFailure, RunTotals, readOptions, runOf, type SimOptions, USAGE 
 /** Number of failures shown in full. Later ones show only the seed and the violation. */
 const SHOWN = 3
 /** Interval between progress reports. On a terminal, each overwrites the previous one. */
-const PROGRESS_MS = process.stdout.isTTY ? 500 : 30_000
+const PROGRESS_TIMEOUT_MS = process.stdout.isTTY ? 500 : 30_000
 
 const print = (text: string): void => void process.stdout.write(`${text}\n`)
 
@@ -24,7 +24,7 @@ const simulate = async (o: SimOptions): Promise<number> => {
   })
   const clear = (): void => void (process.stdout.isTTY && process.stdout.write('\r\x1b[K'))
   const progress = (): void => {
-    if (performance.now() < lastProgressMs + PROGRESS_MS) return
+    if (performance.now() < lastProgressMs + PROGRESS_TIMEOUT_MS) return
     lastProgressMs = performance.now()
     if (process.stdout.isTTY) process.stdout.write(`\r\x1b[K${line()}`)
     else print(line())

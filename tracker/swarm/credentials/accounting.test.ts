@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { Apply } from '../machine/apply.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { DETAILS, HAS_PASSKEY, IPV6, LEAVE, PUT, STARTED, WORD_DETAILS, WORD_PASSKEY } from '../table/change.ts'
 import { addEntry, revokeEntry } from './credential-entry.ts'
 import { credentialNamed } from './credentials.ts'
@@ -19,7 +19,7 @@ const LIMITS: Limits = {
   ...{ torrents: 256, extensions: 256, pages4: 64, pages6: 64, pagesTags: 64, directoryWords: 4096 },
   ...{ access: 16, details: true },
 }
-const NO_EVENTS = { part() {}, batch() {} }
+const NO_EVENTS = { onPart() {}, onBatch() {} }
 const PASSKEYS = ['anna', 'ben']
 const RUNS = 12
 const STEPS = 120
@@ -33,12 +33,12 @@ type Client = {
   readonly hashes: readonly number[]
   peerId: number
   /** Every report since the client started; the last one is current. Empty if it has not started. */
-  said: Report[]
+  reports: Report[]
 }
 
 class World {
   store = new Store(allocate(LIMITS, true))
-  private apply = new Apply(this.store, NO_EVENTS)
+  private apply = new EntryApplier(this.store, NO_EVENTS)
   private readonly numbers = new Map<string, number>()
   private batch = 0
   private timeMs = 0
@@ -62,16 +62,16 @@ class World {
     this.timeMs += ms
   }
 
-  say(client: Client, said: Report, hash: number, flags: number, kind = PUT): void {
-    this.apply.apply(batchEntry(this.timeMs, [this.heard(7, ++this.batch, client, said, hash, flags, kind)]))
+  report(client: Client, reports: Report, hash: number, flags: number, kind = PUT): void {
+    this.apply.apply(batchEntry(this.timeMs, [this.proposeBatch(7, ++this.batch, client, reports, hash, flags, kind)]))
   }
 
   /** Returns the batch that a member proposes when it receives this announce. */
-  heard(
+  proposeBatch(
     member: number,
     batch: number,
     client: Client,
-    said: Report,
+    reports: Report,
     hash: number,
     flags: number,
     kind = PUT,
@@ -82,7 +82,7 @@ class World {
     words.fill(hash, 5, 10)
     words.fill(client.peerId, WORD_DETAILS, WORD_DETAILS + 5)
     const view = new DataView(words.buffer)
-    ;[said.down, said.left, said.up].forEach((n, i) => {
+    ;[reports.down, reports.left, reports.up].forEach((n, i) => {
       view.setBigUint64((WORD_DETAILS + 6 + 2 * i) * 4, BigInt(n))
     })
     words[WORD_PASSKEY] = this.numbers.get(client.passkey)!
@@ -105,25 +105,25 @@ class World {
   }
 
   /** Continues on another member that restores a snapshot. */
-  handOver(): void {
+  moveToNewMember(): void {
     const next = new Store(allocate(LIMITS, true))
     const restorer = new Restorer(next)
     for (const chunk of takeSnapshot(this.store).chunks()) restorer.add(chunk)
     restorer.finish()
     assert.equal(digest(next), digest(this.store))
     this.store = next
-    this.apply = new Apply(next, NO_EVENTS)
+    this.apply = new EntryApplier(next, NO_EVENTS)
   }
 
   /** Continues in a new cluster that is restored from a backup. */
-  async beginAnew(random: Random): Promise<void> {
+  async restoreIntoNewCluster(random: Random): Promise<void> {
     const chunks = Array.from(takeSnapshot(this.store).chunks(), (chunk) => chunk.slice())
     async function* each(): AsyncGenerator<Uint8Array> {
       yield* chunks
     }
     const key = [random.word() | 0, random.word() | 0, 3, 4]
     this.store = rehashTable(await tableOf(each()), { level: 4, seed: 0, key })
-    this.apply = new Apply(this.store, NO_EVENTS)
+    this.apply = new EntryApplier(this.store, NO_EVENTS)
   }
 }
 
@@ -134,39 +134,39 @@ function drawClients(random: Random): Client[] {
     // Several clients share each torrent. The hybrid torrent has a second info_hash.
     hashes: random.chance(0.3) ? [90, 91] : [random.between(1, 3)],
     peerId: random.word() | 1,
-    said: [],
+    reports: [],
   }))
 }
 
 /** Performs one random client action. Returns the client's final totals if it stopped, otherwise null. */
 function act(world: World, random: Random, client: Client): Report | null {
-  const { said, hashes } = client
-  const last = said.at(-1)
+  const { reports, hashes } = client
+  const last = reports.at(-1)
   const each = (what: Report, flags = 0, kind = PUT): void => {
     for (const hash of random.chance(0.5) ? hashes : hashes.toReversed()) {
-      world.say(client, what, hash, flags, kind)
-      if (random.chance(0.3)) world.say(client, what, hash, flags | IPV6, kind)
-      if (random.chance(0.2)) world.say(client, what, hash, flags, kind)
+      world.report(client, what, hash, flags, kind)
+      if (random.chance(0.3)) world.report(client, what, hash, flags | IPV6, kind)
+      if (random.chance(0.2)) world.report(client, what, hash, flags, kind)
     }
   }
   if (last === undefined) {
-    said.push({ down: 0, up: 0, left: 1e9 })
-    each(said[0]!, STARTED)
+    reports.push({ down: 0, up: 0, left: 1e9 })
+    each(reports[0]!, STARTED)
     return null
   }
   if (random.chance(0.15) && hashes.length === 1) {
-    world.say(client, random.pick(said), hashes[0]!, 0)
+    world.report(client, random.pick(reports), hashes[0]!, 0)
     return null
   }
   const [down, up] = [random.below(1e6), random.below(1e6)]
   const now = { down: last.down + down, up: last.up + up, left: last.left - down }
   if (random.chance(0.8)) {
-    said.push(now)
+    reports.push(now)
     each(now)
     return null
   }
   each(now, 0, LEAVE)
-  client.said = []
+  client.reports = []
   client.peerId = random.word() | 1
   return now
 }
@@ -185,14 +185,14 @@ test("passkey totals match the clients' true traffic exactly", async () => {
         ended.set(client.passkey, { down: total.down + done.down, up: total.up + done.up })
       }
       world.pass(random.below(2000))
-      if (random.chance(0.03)) world.handOver()
-      if (random.chance(0.01)) await world.beginAnew(random)
+      if (random.chance(0.03)) world.moveToNewMember()
+      if (random.chance(0.01)) await world.restoreIntoNewCluster(random)
       for (const name of PASSKEYS) {
-        const mine = clients.filter(({ passkey, said }) => passkey === name && said.length > 0)
+        const mine = clients.filter(({ passkey, reports }) => passkey === name && reports.length > 0)
         const wanted = { ...ended.get(name)!, peers: 0 }
-        for (const { said, hashes } of mine) {
-          wanted.down += said.at(-1)!.down
-          wanted.up += said.at(-1)!.up
+        for (const { reports, hashes } of mine) {
+          wanted.down += reports.at(-1)!.down
+          wanted.up += reports.at(-1)!.up
           wanted.peers += hashes.length
         }
         const {
@@ -211,11 +211,11 @@ test('one passkey cannot use up the accounts that other passkeys need', () => {
   const maxAccounts = accountHeads(LIMITS)
   const start = { down: 0, up: 0, left: 1 }
   const client = (passkey: string, number: number): Client => ({
-    ...{ passkey, number, hashes: [1], peerId: number, said: [] },
+    ...{ passkey, number, hashes: [1], peerId: number, reports: [] },
   })
-  for (let n = 1; n <= maxAccounts; n++) world.say(client('anna', n), start, n % 100, STARTED)
-  world.say(client('ben', maxAccounts + 1), start, 1, STARTED)
-  world.say(client('ben', maxAccounts + 1), { ...start, up: 5 }, 1, 0)
+  for (let n = 1; n <= maxAccounts; n++) world.report(client('anna', n), start, n % 100, STARTED)
+  world.report(client('ben', maxAccounts + 1), start, 1, STARTED)
+  world.report(client('ben', maxAccounts + 1), { ...start, up: 5 }, 1, 0)
   assert.equal(credentialNamed(world.store, 'passkey', 'anna')!.peers, maxAccounts / 4)
   assert.equal(credentialNamed(world.store, 'passkey', 'ben')!.uploadedBytes, 5)
   assert.equal(world.store.counter('accounts_refused_full'), (maxAccounts * 3) / 4)
@@ -226,16 +226,16 @@ test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no 
   const world = new World()
   const start = { down: 0, up: 0, left: 1 }
   const client = (passkey: string, number: number): Client => ({
-    ...{ passkey, number, hashes: [1], peerId: number, said: [] },
+    ...{ passkey, number, hashes: [1], peerId: number, reports: [] },
   })
   // Cover a small swarm, which is scanned, and a large one, which has a tag index.
   for (let n = 1; n <= 600; n++) {
     const one = client(n % 3 === 0 ? 'ben' : 'anna', n)
-    world.say(one, start, n <= 30 ? 1 : 2, STARTED)
-    if (n % 2 === 0) world.say(one, start, n <= 30 ? 1 : 2, STARTED | IPV6)
+    world.report(one, start, n <= 30 ? 1 : 2, STARTED)
+    if (n % 2 === 0) world.report(one, start, n <= 30 ? 1 : 2, STARTED | IPV6)
   }
   // One of Ben's clients has switched to another passkey and must stay.
-  world.say(client('anna', 3), start, 1, 0)
+  world.report(client('anna', 3), start, 1, 0)
   world.commit(revokeEntry({ kind: 'passkey', name: 'ben' }))
   world.wait(2)
   assert.deepEqual([world.store.peers4.inUse, world.store.peers6.inUse], [401, 200])
@@ -249,17 +249,17 @@ test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no 
 test("when two replicas admit a passkey's last client concurrently, the first in the log wins", () => {
   const start = { down: 0, up: 0, left: 1 }
   const client = (number: number): Client => ({
-    ...{ passkey: 'ben', number, hashes: [1], peerId: number, said: [] },
+    ...{ passkey: 'ben', number, hashes: [1], peerId: number, reports: [] },
   })
-  const last = [(world: World) => world.heard(8, 1, client(200), start, 1, STARTED)]
-  last.push((world) => world.heard(9, 1, client(201), start, 1, STARTED))
+  const last = [(world: World) => world.proposeBatch(8, 1, client(200), start, 1, STARTED)]
+  last.push((world) => world.proposeBatch(9, 1, client(201), start, 1, STARTED))
   const stays = [last, last.toReversed()].map((order) => {
     const world = new World()
-    for (let n = 1; n < 100; n++) world.say(client(n), start, 1, STARTED)
+    for (let n = 1; n < 100; n++) world.report(client(n), start, 1, STARTED)
     world.commit(
       batchEntry(
         0,
-        order.map((heard) => heard(world)),
+        order.map((received) => received(world)),
       ),
     )
     assert.equal(credentialNamed(world.store, 'passkey', 'ben')!.peers, 100)

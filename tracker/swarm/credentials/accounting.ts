@@ -97,7 +97,7 @@ export class Accounting extends Accounts {
    * True if the peer of the logged record at words[at] may join or stay. Called only when passkeys are
    * enabled. `hash` is the offset of the record's info_hash.
    */
-  admits(words: Int32Array, at: number, hash: number): boolean {
+  isAdmitted(words: Int32Array, at: number, hash: number): boolean {
     if ((words[at]! & HAS_PASSKEY) === 0) return passkeyMode(this.store) !== PASSKEYS_REQUIRED
     const r = this.credentialOf(words, at, hash)
     if (r < 0) return false
@@ -106,7 +106,7 @@ export class Accounting extends Accounts {
     // If the passkey is below the limit over all torrents, it is below it in this one.
     if (maxPeers === 0 || C[r + R_PEERS]! < maxPeers) return true
     return (
-      this.find(words, hash, clientOf(words, hash + PEER_ID)) >= 0 || this.hasRoom(words, at, hash, maxPeers)
+      this.find(words, hash, clientOf(words, hash + PEER_ID)) >= 0 || this.hasCapacity(words, at, hash, maxPeers)
     )
   }
 
@@ -115,20 +115,20 @@ export class Accounting extends Accounts {
    * client with the address and port of an existing one replaces it, because that client has restarted
    * without announcing `stopped`.
    */
-  private hasRoom(words: Int32Array, at: number, hash: number, maxPeers: number): boolean {
+  private hasCapacity(words: Int32Array, at: number, hash: number, maxPeers: number): boolean {
     const A = this.words
     const passkey = words[hash + PASSKEY_NUMBER]!
     const endpoint = endpointHashOf(words, at)
-    let former = -1
+    let previousAccount = -1
     let clients = 0
-    for (let a = this.after(this.headOf(words, hash, passkey, 0)); a >= 0; a = this.after(a)) {
+    for (let a = this.linkedOffset(this.headOf(words, hash, passkey, 0)); a >= 0; a = this.linkedOffset(a)) {
       if (A[a + A_PASSKEY] !== passkey || A[a + A_HASH] !== words[hash]) continue
       clients++
-      if (A[a + A_ENDPOINT] === endpoint) former = a
+      if (A[a + A_ENDPOINT] === endpoint) previousAccount = a
     }
     if (clients < maxPeers) return true
-    if (former >= 0) this.close(former)
-    return former >= 0
+    if (previousAccount >= 0) this.close(previousAccount)
+    return previousAccount >= 0
   }
 
   /**
@@ -174,24 +174,24 @@ export class Accounting extends Accounts {
     const half = idleBuckets > MAX_DELAY_BUCKETS && down <= hadDown / 2 && up <= hadUp / 2
     const restarted = known ? fewer && (started || half) : started
     const [fromDown, fromUp] = restarted ? [0, 0] : known ? [hadDown, hadUp] : [down, up]
-    const gotDown = Math.max(0, down - fromDown)
-    const gotUp = Math.max(0, up - fromUp)
+    const downloadedDelta = Math.max(0, down - fromDown)
+    const uploadedDelta = Math.max(0, up - fromUp)
     const reportHash = reportHashOf(words, hash)
     const again = known && A[a + A_REPORT_HASH] === reportHash && A[a + A_STAMP] === now
     const hybridDuplicate =
-      gotDown + gotUp > 0 && this.isHybridDuplicate(a, reportHash, mixOf(fromDown, fromUp))
+      downloadedDelta + uploadedDelta > 0 && this.isHybridDuplicate(a, reportHash, mixOf(fromDown, fromUp))
     amounts[d] = restarted ? down : Math.max(fromDown, down)
     amounts[u] = restarted ? up : Math.max(fromUp, up)
     A[a + A_REPORT_HASH] = reportHash
     A[a + A_STAMP] = now
-    if (!again && !hybridDuplicate) this.credit(r, gotDown, gotUp)
+    if (!again && !hybridDuplicate) this.credit(r, downloadedDelta, uploadedDelta)
   }
 
   /** Returns `amount`, or the previous total if no link could have carried the difference in `buckets`. */
-  private plausibleAmount(amount: number, had: number, buckets: number): number {
-    if (amount - had <= MAX_BYTES_PER_BUCKET * buckets) return amount
+  private plausibleAmount(amount: number, previous: number, buckets: number): number {
+    if (amount - previous <= MAX_BYTES_PER_BUCKET * buckets) return amount
     this.store.count('implausible_byte_counts')
-    return had
+    return previous
   }
 
   /**
@@ -240,8 +240,8 @@ export class Accounting extends Accounts {
    * its share.
    */
   private open(words: Int32Array, hash: number, client: number, r: number): number {
-    const mayHave = this.store.credentials[r + R_PEERS]! < this.heads * MAX_PASSKEY_SHARE
-    const a = mayHave ? this.take() : -1
+    const maxPlausible = this.store.credentials[r + R_PEERS]! < this.heads * MAX_PASSKEY_SHARE
+    const a = maxPlausible ? this.allocate() : -1
     if (a < 0) return -1
     const A = this.words
     const passkey = words[hash + PASSKEY_NUMBER]!
@@ -255,7 +255,7 @@ export class Accounting extends Accounts {
 
   private chain(a: number): void {
     const A = this.words
-    A[a + A_CHAINED] = this.chainedBy(A[a + A_PASSKEY]!, A[a + A_CLIENT]!)
+    A[a + A_CHAINED] = this.chainKeyOf(A[a + A_PASSKEY]!, A[a + A_CLIENT]!)
     const head = this.headOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
     this.guard(head, 1)
     A[a] = A[head]!
@@ -264,7 +264,7 @@ export class Accounting extends Accounts {
   }
 
   /** Allocates a zeroed account and returns its word offset, or -1 if none is free. */
-  private take(): number {
+  private allocate(): number {
     const c = this.store.control
     let number = c[FREE]!
     if (number === 0 && c[TOP]! >= this.heads) return -1
@@ -282,7 +282,7 @@ export class Accounting extends Accounts {
     const c = this.store.control
     const number = this.numberOf(a)
     let from = this.headOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
-    while (A[from] !== number) from = this.after(from)
+    while (A[from] !== number) from = this.linkedOffset(from)
     this.guard(from, 1)
     this.guardAccount(a)
     A[from] = A[a]!
@@ -298,7 +298,7 @@ export class Accounting extends Accounts {
    * Closes the accounts of expired peers and of revoked passkeys. If passkeys are enabled, calls `evict` with
    * the info_hash and tag of each peer whose passkey was revoked.
    */
-  sweep(stepMs: number, lifeBuckets: number, evict: (hash: Int32Array, tag: number) => void): void {
+  sweep(stepMs: number, lifetimeBuckets: number, evict: (hash: Int32Array, tag: number) => void): void {
     const A = this.words
     const c = this.store.control
     const top = c[TOP]!
@@ -318,7 +318,7 @@ export class Accounting extends Accounts {
         evict(A.subarray(a + A_HASH, a + A_CLIENT), passkeyTag(A[a + A_CLIENT]!, passkey))
         evictionsLeft--
       }
-      if (revoked || ((c[C_BUCKET]! - A[a + A_STAMP]!) & 0xffff) > lifeBuckets) this.close(a)
+      if (revoked || ((c[C_BUCKET]! - A[a + A_STAMP]!) & 0xffff) > lifetimeBuckets) this.close(a)
     }
     c[SWEEP] = at
   }
@@ -329,7 +329,7 @@ export class Accounting extends Accounts {
     for (let number = 1; number <= from.control[TOP]!; number++) {
       const b = this.offsetOf(number)
       if (theirs[b + A_PASSKEY] === 0 || recordOf(this.store, theirs[b + A_PASSKEY]!) < 0) continue
-      const a = this.take()
+      const a = this.allocate()
       this.words.set(theirs.subarray(b + 1, b + ACCOUNT_WORDS), a + 1)
       this.chain(a)
     }
@@ -345,12 +345,12 @@ export class Accounting extends Accounts {
 
   private guard(from: number, count: number): void {
     const { cow } = this.store
-    if (cow.active) cow.before(ACCOUNTS, from * 4, (from + count) * 4)
+    if (cow.active) cow.beforeWrite(ACCOUNTS, from * 4, (from + count) * 4)
   }
 
   private guardCredential(r: number): void {
     const { cow } = this.store
-    if (cow.active) cow.before(CREDENTIALS, r * 4, (r + CREDENTIAL_WORDS) * 4)
+    if (cow.active) cow.beforeWrite(CREDENTIALS, r * 4, (r + CREDENTIAL_WORDS) * 4)
   }
 }
 

@@ -63,7 +63,7 @@ export class Accounts {
    * True if the announce must be committed for accounting: it has no account, its totals differ from the last
    * report, or its account is about to expire.
    */
-  isDue(words: Int32Array, hash: number): boolean {
+  needsCommit(words: Int32Array, hash: number): boolean {
     const a = this.find(words, hash, clientOf(words, hash + PEER_ID))
     if (a < 0) return true
     const { control } = this.store
@@ -81,8 +81,8 @@ export class Accounts {
   protected find(words: Int32Array, hash: number, client: number): number {
     const A = this.words
     const passkey = words[hash + PASSKEY_NUMBER]!
-    let a = this.after(this.headOf(words, hash, passkey, this.chainedBy(passkey, client)))
-    for (let i = 0; a >= 0 && i < MAX_CHAIN_LENGTH; i++, a = this.after(a)) {
+    let a = this.linkedOffset(this.headOf(words, hash, passkey, this.chainKeyOf(passkey, client)))
+    for (let i = 0; a >= 0 && i < MAX_CHAIN_LENGTH; i++, a = this.linkedOffset(a)) {
       if (A[a + A_CLIENT] !== client || A[a + A_PASSKEY] !== passkey) continue
       let j = 0
       while (j < 5 && A[a + A_HASH + j] === words[hash + j]) j++
@@ -92,7 +92,7 @@ export class Accounts {
   }
 
   /** Returns the offset of the account that a chain head or another account links to, or -1 at the end. */
-  protected after(at: number): number {
+  protected linkedOffset(at: number): number {
     return this.words[at] === 0 ? -1 : this.offsetOf(this.words[at]!)
   }
 
@@ -105,7 +105,7 @@ export class Accounts {
    * Returns the client part of the chain key. It is 0 for a passkey with a peer limit, so that all its
    * clients in a torrent share a chain and can be counted.
    */
-  protected chainedBy(passkey: number, client: number): number {
+  protected chainKeyOf(passkey: number, client: number): number {
     const r = recordOf(this.store, passkey)
     return r >= 0 && this.store.credentials[r + R_MAX_PEERS] !== 0 ? 0 : client
   }

@@ -26,12 +26,12 @@ export class ConnectionIds {
   hi = 0
   private readonly store: Store
   private window = 0
-  private grace = 0
+  private graceWindows = 0
   private k0 = 0
   private k1 = 0
   private old0 = 0
   private old1 = 0
-  private since = 0
+  private keySinceWindow = 0
   private nowMs = 0
   /** The window of the most recent provisional IDs, and the time until which they are accepted. */
   private provisionalWindow = 0
@@ -50,27 +50,27 @@ export class ConnectionIds {
     const c = this.store.control
     this.nowMs = nowMs
     this.window = Math.floor(this.store.times[C_TIME / 2]! / WINDOW_MS)
-    this.grace = Math.min(200, graceWindows)
+    this.graceWindows = Math.min(200, graceWindows)
     this.k0 = c[C_ID_KEYS]!
     this.k1 = c[C_ID_KEYS + 1]!
     this.old0 = c[C_ID_KEYS + 2]!
     this.old1 = c[C_ID_KEYS + 3]!
-    this.since = c[C_ID_KEYS + 4]!
+    this.keySinceWindow = c[C_ID_KEYS + 4]!
   }
 
   /** True once there is a key, which means that this member has applied the bootstrap entry. */
-  get known(): boolean {
+  get hasKey(): boolean {
     return (this.k0 | this.k1) !== 0
   }
 
   /** Records that provisional IDs are being issued without a lease. */
-  lend(): void {
+  markProvisional(): void {
     this.provisionalWindow = this.window
     this.provisionalUntilMs = this.nowMs + PROVISIONAL_MS
   }
 
   /** Computes the ID for an address in the current window and stores it in `lo` and `hi`. */
-  make(a0: number, a1: number, a2: number, a3: number): void {
+  generate(a0: number, a1: number, a2: number, a3: number): void {
     this.hash(this.window, a0, a1, a2, a3)
   }
 
@@ -81,7 +81,7 @@ export class ConnectionIds {
   check(lo: number, hi: number, a0: number, a1: number, a2: number, a3: number): boolean {
     const behind = ((this.window + 1) & 0xff) - ((hi >>> 24) & 0xff)
     let age = (behind & 0xff) - 1 // -1: next window, 0: current, 1: previous
-    if (age > this.grace + 1) {
+    if (age > this.graceWindows + 1) {
       if (this.nowMs > this.provisionalUntilMs || hi >>> 24 !== (this.provisionalWindow & 0xff)) return false
       age = this.window - this.provisionalWindow
     }
@@ -97,7 +97,7 @@ export class ConnectionIds {
   /** `hash` for an IPv4 address, unrolled like `Hashing.five` because almost every datagram needs it. */
   // biome-ignore format: a round is four lines, for eyes that compare them
   private hash4(window: number, address: number): void {
-    const fresh = window >= this.since
+    const fresh = window >= this.keySinceWindow
     const k0 = fresh ? this.k0 : this.old0, k1 = fresh ? this.k1 : this.old1, w = window | 0
     let v0 = k0, v1 = k1, v2 = 0x6c796765 ^ k0, v3 = 0x74656462 ^ k1
     v3 ^= address; v0 = (v0 + v1) | 0; v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0; v0 = (v0 << 16) | (v0 >>> 16)
@@ -130,7 +130,7 @@ export class ConnectionIds {
       this.hash4(window, a0)
       return
     }
-    const fresh = window >= this.since
+    const fresh = window >= this.keySinceWindow
     const k0 = fresh ? this.k0 : this.old0
     const k1 = fresh ? this.k1 : this.old1
     let v0 = k0

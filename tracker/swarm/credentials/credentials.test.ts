@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Apply } from '../machine/apply.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import {
   addEntry,
   type NewCredential,
@@ -29,12 +29,12 @@ import { rehashSnapshot, withoutKeys } from '../machine/backup-conversion.ts'
 import { Store } from '../table/store.ts'
 
 const LIMITS = limitsFor(32 << 20, false)
-const NO_EVENTS = { part() {}, batch() {} }
+const NO_EVENTS = { onPart() {}, onBatch() {} }
 const bytes = (length: number, byte: number): Uint8Array => new Uint8Array(length).fill(byte)
 
 function setUp(level = 4) {
   const store = new Store(allocate(LIMITS, true))
-  const apply = new Apply(store, NO_EVENTS)
+  const apply = new EntryApplier(store, NO_EVENTS)
   const own = { clusterId: 'ab'.repeat(16), hashSeed: 5, hashKey: [1, 2, 3, 4] as const, level }
   apply.apply(bootstrapEntry({ ...own, idKey: [11, 22], limits: LIMITS, settings: DEFAULT_SETTINGS }))
   const add = (fields: Partial<NewCredential> & { name: string }): void =>
@@ -147,7 +147,7 @@ test('accepts credentials once a restored older cluster is raised to version 4',
   const restorer = new Restorer(copy)
   for (const chunk of takeSnapshot(store).chunks()) restorer.add(chunk)
   restorer.finish()
-  const apply = new Apply(copy, NO_EVENTS)
+  const apply = new EntryApplier(copy, NO_EVENTS)
   const add = addEntry({ kind: 'passkey', name: 'a', madeSeconds: 0, mark: 0, spare: bytes(64, 1) })
   apply.apply(add)
   assert.equal(credentialNamed(copy, 'passkey', 'a'), null)

@@ -33,7 +33,7 @@ import { PASSKEY_MODE_WORD } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
 
 /** First cluster version that supports credentials. */
-export const CREDENTIALS_FROM = 4
+export const CREDENTIALS_MIN_VERSION = 4
 /** Maximum length of a name, in UTF-8 bytes. */
 export const MAX_CREDENTIAL_NAME_BYTES = 32
 

@@ -5,7 +5,7 @@
 
 import { type CredentialChange, fromStoredKind } from './credential-entry.ts'
 import {
-  CREDENTIALS_FROM,
+  CREDENTIALS_MIN_VERSION,
   credentialsRevision,
   KINDS,
   nameWords,
@@ -45,7 +45,7 @@ const CLIENT_SECRET = C_CREDENTIAL_KEYS + 2 * KEY_WORDS
 const GENERATIONS = 0xffff
 const BUFFER = bufferNumber('credentials')
 
-export class Issuing {
+export class CredentialIssuer {
   private readonly store: Store
   /** Index from kind and name to record offset, valid for the table at `revision`. */
   private readonly names = new Map<string, number>()
@@ -57,7 +57,7 @@ export class Issuing {
 
   change(change: CredentialChange): void {
     const { store } = this
-    if (store.level < CREDENTIALS_FROM) return
+    if (store.clusterVersion < CREDENTIALS_MIN_VERSION) return
     if (this.revision !== credentialsRevision(store)) this.readNames()
     Atomics.add(store.control, C_CREDENTIALS, 1)
     if (change.do === 'add') this.add(change)
@@ -74,7 +74,7 @@ export class Issuing {
     const kind = KINDS.indexOf(fromStoredKind(request.kind))
     const name = nameWords(request.name)
     const key = keyOf(kind, name)
-    const k = kind <= 0 || name[0] === 0 || this.names.has(key) ? -1 : this.take()
+    const k = kind <= 0 || name[0] === 0 || this.names.has(key) ? -1 : this.allocate()
     if (k < 0) {
       store.count('credentials_refused')
       return
@@ -101,7 +101,7 @@ export class Issuing {
   }
 
   /** Allocates a record and returns its word offset, or -1 if the table is full. */
-  private take(): number {
+  private allocate(): number {
     const c = this.store.control
     const free = c[FREE]! - 1
     if (free >= 0) {
@@ -136,7 +136,7 @@ export class Issuing {
   /** Overwrites a record under its seqlock. */
   private write(k: number, words: Int32Array): void {
     const { credentials, cow } = this.store
-    if (cow.active) cow.before(BUFFER, k * 4, (k + CREDENTIAL_WORDS) * 4)
+    if (cow.active) cow.beforeWrite(BUFFER, k * 4, (k + CREDENTIAL_WORDS) * 4)
     Atomics.add(credentials, k, 1)
     credentials.set(words.subarray(1), k + 1)
     Atomics.add(credentials, k, 1)

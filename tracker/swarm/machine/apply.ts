@@ -3,7 +3,7 @@
 // based on the time in the entries.
 
 import { type AccessList, changeAccess } from '../table/access.ts'
-import { AWAY, IPV6, KIND_MASK, LEAVE, loggedWords } from '../table/change.ts'
+import { CLOSE_ALL_SOCKETS, IPV6, KIND_MASK, LEAVE, loggedWords } from '../table/change.ts'
 import { WINDOW_MS } from '../credentials/connection-id.ts'
 import type { CredentialChange } from '../credentials/credential-entry.ts'
 import {
@@ -18,10 +18,10 @@ import {
   type HashKey,
   ID_KEY,
   jsonOf,
-  LEVEL,
+  CLUSTER_VERSION,
   NETWORKS,
-  NOTE,
-  type Note,
+  AUDIT_EVENT,
+  type AuditEvent,
   OPERATIONS,
   PART_WORDS,
   PUBLICATIONS,
@@ -32,9 +32,9 @@ import {
   settingsOf,
 } from '../entries/entry.ts'
 import { sweep } from '../peers/expiry.ts'
-import { KEYED_FROM } from '../table/hashing.ts'
+import { KEYED_HASH_MIN_VERSION } from '../table/hashing.ts'
 import { closeSocketOwner, removeSocketOwners, renewSocketOwner } from '../peers/socket-owners.ts'
-import { Issuing } from '../credentials/issuing.ts'
+import { CredentialIssuer } from '../credentials/issuing.ts'
 import {
   BATCH_MEMBERS,
   BUCKET_MS,
@@ -50,10 +50,10 @@ import {
   C_TIME,
   MAGIC,
 } from '../table/layout.ts'
-import { MAX_CLUSTER_VERSION as KNOWN_LEVEL, LevelUnknown } from '../table/cluster-version.ts'
+import { MAX_CLUSTER_VERSION as KNOWN_LEVEL, ClusterVersionUnsupported } from '../table/cluster-version.ts'
 import { changeNetworks } from '../table/networks.ts'
 import { publicationWords } from '../table/publications.ts'
-import { MAX_PREFETCH_BATCH, ReadAhead } from './prefetch.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
 import { rehash } from '../snapshot/rehash.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
 import {
@@ -73,36 +73,36 @@ import { unpackRefreshes } from '../entries/refreshes.ts'
 /** Maximum advance of cluster time per entry, in milliseconds. */
 export const MAX_STEP_MS = 2000
 
-export type ApplyEvents = {
+export type ApplierEvents = {
   /**
    * Called when a part of a batch was applied. It holds `count` changes of one of the member's producers,
    * numbered from `first`.
    */
-  part(member: number, incarnation: number, producer: number, first: number, count: number): void
+  onPart(member: number, incarnation: number, producer: number, first: number, count: number): void
   /** Called for each batch. `taken` is false if it was ignored because it is not the member's next batch. */
-  batch(member: number, incarnation: number, number: number, taken: boolean): void
+  onBatch(member: number, incarnation: number, number: number, accepted: boolean): void
   /** Receives entries for the event log. If absent, they are dropped. */
-  note?(note: Note): void
+  onAuditEvent?(note: AuditEvent): void
 }
 
-export class Apply {
+export class EntryApplier {
   readonly table: Table
   private readonly store: Store
-  private readonly events: ApplyEvents
+  private readonly events: ApplierEvents
   private readonly staging: Staging
-  private readonly issuing: Issuing
-  private readonly ahead: ReadAhead
+  private readonly issuer: CredentialIssuer
+  private readonly prefetcher: Prefetcher
   private words = new Int32Array(1 << 18)
   /** A byte view of `words`. */
   private bytes = new Uint8Array(this.words.buffer)
 
   /** Omit `staging` if there is no log. Restores are then impossible. */
-  constructor(store: Store, events: ApplyEvents, staging = new Staging(() => null)) {
+  constructor(store: Store, events: ApplierEvents, staging = new Staging(() => null)) {
     this.store = store
     this.staging = staging
     this.table = new Table(store)
-    this.issuing = new Issuing(store)
-    this.ahead = new ReadAhead(store)
+    this.issuer = new CredentialIssuer(store)
+    this.prefetcher = new Prefetcher(store)
     this.events = events
     if (store.control[C_MAGIC] === 0) initializeTable(store)
   }
@@ -123,7 +123,7 @@ export class Apply {
     this.advance((w[1]! >>> 0) + w[2]! * 2 ** 32)
     switch (w[0]! & 0xff) {
       case BATCH:
-        this.batch(w)
+        this.onBatch(w)
         break
       case SETTINGS:
         this.settings(settingsOf(w))
@@ -145,17 +145,17 @@ export class Apply {
       case BOOTSTRAP:
         this.bootstrap(bootstrapOf(w))
         break
-      case LEVEL:
+      case CLUSTER_VERSION:
         this.raiseClusterVersion(jsonOf(w) as { level: number; hashKey?: HashKey })
         break
       case ID_KEY:
         this.idKey((jsonOf(w) as { key: [number, number] }).key)
         break
       case CREDENTIAL:
-        this.issuing.change(jsonOf(w) as CredentialChange)
+        this.issuer.change(jsonOf(w) as CredentialChange)
         break
-      case NOTE:
-        this.events.note?.(jsonOf(w) as Note)
+      case AUDIT_EVENT:
+        this.events.onAuditEvent?.(jsonOf(w) as AuditEvent)
         break
       case RESTORE_CHUNK:
         this.staging.add(index, w, n, this.store.timeMs)
@@ -176,22 +176,22 @@ export class Apply {
     const now = Math.min(timeMs, was + MAX_STEP_MS)
     times[C_TIME / 2] = now
     Atomics.store(this.store.control, C_BUCKET, Math.floor(now / BUCKET_MS) & 0xffff)
-    this.staging.passed(now)
+    this.staging.expire(now)
     const seconds = Math.floor(now / 1000) - Math.floor(was / 1000)
     if (seconds > 0) sweep(this.table, seconds * 1000)
   }
 
-  private batch(w: Int32Array): void {
+  private onBatch(w: Int32Array): void {
     let at = ENTRY_WORDS
     for (let section = 0; section < w[3]!; section++) {
       const member = (w[at]! >>> 0) + w[at + 1]! * 2 ** 32
       const incarnation = w[at + 2]!
       const number = w[at + 3]!
-      const taken = this.isNext(member, incarnation, number)
-      if (taken) renewSocketOwner(this.store, member, incarnation)
-      if (taken) this.parts(w, at + SECTION_WORDS, w[at + 5]!, member, incarnation)
+      const accepted = this.acceptIfNext(member, incarnation, number)
+      if (accepted) renewSocketOwner(this.store, member, incarnation)
+      if (accepted) this.parts(w, at + SECTION_WORDS, w[at + 5]!, member, incarnation)
       else this.store.count('duplicate_batches')
-      this.events.batch(member, incarnation, number, taken)
+      this.events.onBatch(member, incarnation, number, accepted)
       at += w[at + 4]!
     }
   }
@@ -207,39 +207,39 @@ export class Apply {
       if (w[at]! >>> 16 === CHANGES) {
         for (let o = at + PART_WORDS, i = 0; i < count; i += MAX_PREFETCH_BATCH)
           o = this.changes(w, o, Math.min(count - i, MAX_PREFETCH_BATCH))
-        this.events.part(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
+        this.events.onPart(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
       } else if (w[at]! >>> 16 === PUBLICATIONS) {
         for (let o = at + PART_WORDS, i = 0; i < count; i++) {
           table.publish(w, o)
           o += publicationWords(w[o]!)
         }
-        this.events.part(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
+        this.events.onPart(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
       } else unpackRefreshes(this.bytes, (at + PART_WORDS) * 4, end * 4, count, this.applyRefreshes)
       at = end
     }
   }
 
   private readonly applyRefreshes = (words: Int32Array, count: number): void => {
-    this.ahead.forTouches(words, count)
-    for (let i = 0; i < count; i++) this.table.touch(words[i]!)
+    this.prefetcher.forRefreshes(words, count)
+    for (let i = 0; i < count; i++) this.table.refresh(words[i]!)
   }
 
   /** Applies `count` logged records starting at w[from]. Returns the offset after them. */
   private changes(w: Int32Array, from: number, count: number): number {
-    const { table, ahead } = this
+    const { table, prefetcher } = this
     let o = from
     for (let i = 0; i < count; i++, o += loggedWords(w[o]!)) {
       const v6 = (w[o]! & IPV6) !== 0
       const infoHash = o + (v6 ? 5 : 2)
-      ahead.note(i, w, infoHash, w[o + 1]!, w[o]!, w[infoHash + 5]!)
+      prefetcher.register(i, w, infoHash, w[o + 1]!, w[o]!, w[infoHash + 5]!)
     }
-    ahead.forChanges()
+    prefetcher.forChanges()
     o = from
     for (let i = 0; i < count; i++, o += loggedWords(w[o]!)) {
       const kind = w[o]! & KIND_MASK
       if (kind === LEAVE) table.leave(w, o)
-      else if (kind === AWAY) closeSocketOwner(this.store, table.member, table.incarnation)
-      else table.put(w, o, ahead.guesses[i]!)
+      else if (kind === CLOSE_ALL_SOCKETS) closeSocketOwner(this.store, table.member, table.incarnation)
+      else table.put(w, o, prefetcher.torrentHints[i]!)
     }
     return o
   }
@@ -248,7 +248,7 @@ export class Apply {
    * True if this is the member's next batch, which is then recorded. Strict ordering keeps a duplicate join
    * from undoing a later leave. Batch numbers wrap around.
    */
-  private isNext(member: number, incarnation: number, number: number): boolean {
+  private acceptIfNext(member: number, incarnation: number, number: number): boolean {
     const c = this.store.control
     const low = member | 0
     const high = Math.floor(member / 2 ** 32)
@@ -294,7 +294,7 @@ export class Apply {
   }
 
   private settings(change: Partial<Settings>): void {
-    const next = settingsAt(this.store.level, { ...readSettings(this.store.control), ...change })
+    const next = settingsAt(this.store.clusterVersion, { ...readSettings(this.store.control), ...change })
     if (validateSettings(next) === null) writeSettings(this.store.control, next)
   }
 
@@ -305,7 +305,7 @@ export class Apply {
       c[C_BOOTSTRAP + i] = Number.parseInt(bootstrap.clusterId.slice(i * 8, i * 8 + 8), 16)
     c[C_BOOTSTRAP + 5] = bootstrap.hashSeed
     c[C_BOOTSTRAP + 6] = 1
-    if (bootstrap.level > KNOWN_LEVEL) throw new LevelUnknown(bootstrap.level)
+    if (bootstrap.level > KNOWN_LEVEL) throw new ClusterVersionUnsupported(bootstrap.level)
     // Write the hash key first, because readers use it as soon as they see the cluster version.
     if (bootstrap.hashKey !== undefined) c.set(bootstrap.hashKey, C_HASH_KEY)
     Atomics.store(c, C_CLUSTER_VERSION, bootstrap.level)
@@ -317,12 +317,12 @@ export class Apply {
   }
 
   /** Raises the cluster version. Later entries are interpreted by the new version's rules. */
-  private raiseClusterVersion({ level, hashKey }: { level: number; hashKey?: HashKey }): void {
+  private raiseClusterVersion({ level: clusterVersion, hashKey }: { level: number; hashKey?: HashKey }): void {
     const c = this.store.control
-    if (level <= c[C_CLUSTER_VERSION]!) return
-    if (level > KNOWN_LEVEL) throw new LevelUnknown(level)
-    if (c[C_CLUSTER_VERSION]! >= KEYED_FROM) Atomics.store(c, C_CLUSTER_VERSION, level)
-    else rehash(this.table, level, hashKey ?? [0, 0, 0, 0])
+    if (clusterVersion <= c[C_CLUSTER_VERSION]!) return
+    if (clusterVersion > KNOWN_LEVEL) throw new ClusterVersionUnsupported(clusterVersion)
+    if (c[C_CLUSTER_VERSION]! >= KEYED_HASH_MIN_VERSION) Atomics.store(c, C_CLUSTER_VERSION, clusterVersion)
+    else rehash(this.table, clusterVersion, hashKey ?? [0, 0, 0, 0])
   }
 
   /** Replaces the swarms with the staged restore chunks, if they match the given ID and count. */

@@ -112,7 +112,7 @@ export type RestoredIdentity = {
   readonly clusterId: string
   /** Derives the new cluster's bootstrap record from the one in the backup. */
   readonly birth: (original: unknown) => BootstrapRecord
-  readonly renew: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
+  readonly convertChunks: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
 }
 
 /**
@@ -128,7 +128,7 @@ export function newRestoredIdentity(words: Int32Array, level: number): RestoredI
   return {
     clusterId,
     birth: (original) => ({ ...(original as BootstrapRecord), clusterId, idKey, hashSeed, hashKey, level }),
-    renew: (chunks) =>
+    convertChunks: (chunks) =>
       reidentifySnapshot(rehashSnapshot(chunks, { level, seed: hashSeed, key: hashKey }), clusterId, idKey),
   }
 }

@@ -1,14 +1,14 @@
 // Exposes the swarm table as a Raft state machine with apply, snapshot and restore. It matches the interface
 // that replica/ expects structurally, so neither imports the other.
 
-import { Apply, type ApplyEvents } from './apply.ts'
+import { EntryApplier, type ApplierEvents } from './apply.ts'
 import { isStaged, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { type ReadLog, Staging } from '../snapshot/staging.ts'
 import type { Store } from '../table/store.ts'
 
 export class SwarmMachine {
   private readonly store: Store
-  private readonly log: Apply
+  private readonly applier: EntryApplier
   private readonly staging: Staging
   private readonly onApplied: (index: number) => void
 
@@ -16,24 +16,24 @@ export class SwarmMachine {
    * `onApplied` is called after the committed entries of one Ready have been applied, and publishes their
    * outcomes. `readLog` reads staged restore chunks back from the log.
    */
-  constructor(store: Store, events: ApplyEvents, onApplied: (index: number) => void, readLog: ReadLog) {
+  constructor(store: Store, events: ApplierEvents, onApplied: (index: number) => void, readLog: ReadLog) {
     this.store = store
     this.staging = new Staging(readLog)
-    this.log = new Apply(store, events, this.staging)
+    this.applier = new EntryApplier(store, events, this.staging)
     this.onApplied = onApplied
   }
 
   apply(index: number, _term: number, data: Uint8Array): void {
-    this.log.apply(data, index)
+    this.applier.apply(data, index)
   }
 
   /** The first log index that must not be compacted, or Infinity if there is no restriction. */
-  get keeps(): number {
-    return this.staging.keeps
+  get oldestNeededIndex(): number {
+    return this.staging.oldestNeededIndex
   }
 
   applied(index: number): void {
-    this.staging.settled()
+    this.staging.dropMemoryCopies()
     this.onApplied(index)
   }
 
@@ -65,10 +65,10 @@ export class SwarmMachine {
   }
 
   lastBatch(member: number): { incarnation: number; number: number } {
-    return this.log.lastBatch(member)
+    return this.applier.lastBatch(member)
   }
 
   forgetMember(member: number): void {
-    this.log.forgetMember(member)
+    this.applier.forgetMember(member)
   }
 }

@@ -7,7 +7,7 @@ import { Announcer } from '../queries/announce.ts'
 import { bootstrappedTable } from '../bootstrap.case.ts'
 import { compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../table/change.ts'
 import { C_INDEX_OLD, limitsFor, T_SEEDERS } from '../table/layout.ts'
-import { MAX_PREFETCH_BATCH, ReadAhead } from './prefetch.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
 
 /**
  * Builds a record. Peers share addresses, and those with the same port differ only in the first address byte.
@@ -35,12 +35,12 @@ function tableOf(sizes: readonly number[]): ReturnType<typeof bootstrappedTable>
 
 test('prefetching finds the same torrent records as individual lookups', () => {
   const { store } = tableOf(Array.from({ length: 100 }, (_, n) => n + 1))
-  const ahead = new ReadAhead(store)
+  const prefetcher = new Prefetcher(store)
   const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => record(n, 0))
-  for (const [position, words] of requests.entries()) ahead.note(position, words, WORD_HASH, 11, words[0]!, 1)
-  ahead.forChanges()
+  for (const [position, words] of requests.entries()) prefetcher.register(position, words, WORD_HASH, 11, words[0]!, 1)
+  prefetcher.forChanges()
   assert.deepEqual(
-    [...ahead.guesses],
+    [...prefetcher.torrentHints],
     requests.map((words) => store.torrent(words, WORD_HASH)),
   )
 })
@@ -49,14 +49,14 @@ test('prefetching finds torrents while the index is being resized', () => {
   const { store, apply } = tableOf([])
   let count = 0
   while (store.control[C_INDEX_OLD] === 0) apply.table.create(record(++count, 0), WORD_HASH)
-  const ahead = new ReadAhead(store)
+  const prefetcher = new Prefetcher(store)
   const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => record(count + 1 - n, 0))
-  for (const [position, words] of requests.entries()) ahead.note(position, words, WORD_HASH, 11, words[0]!, 1)
-  ahead.forAnswers()
+  for (const [position, words] of requests.entries()) prefetcher.register(position, words, WORD_HASH, 11, words[0]!, 1)
+  prefetcher.forResponses()
   const records = requests.map((words) => store.torrent(words, WORD_HASH))
-  assert.ok(ahead.guesses.every((k, position) => k === -1 || k === records[position]))
+  assert.ok(prefetcher.torrentHints.every((k, position) => k === -1 || k === records[position]))
   // The old index is nearly full, so a few entries lie beyond the probe limit.
-  assert.ok(ahead.guesses.filter((k) => k >= 0).length > MAX_PREFETCH_BATCH * 0.9)
+  assert.ok(prefetcher.torrentHints.filter((k) => k >= 0).length > MAX_PREFETCH_BATCH * 0.9)
 })
 
 test('ignores a hint that points to another torrent or to a free record', () => {
@@ -80,7 +80,7 @@ test('the bulk copy returns the same peers as the per-peer path', () => {
         const peersOf = (announcer: Announcer, handles: Int32Array | null): string[] => {
           // Size the buffer exactly, to catch overruns.
           const out = new Uint16Array(count * 3)
-          assert.ok(announcer.answer(record(size, peer), 0, want, 1, out, 0, handles))
+          assert.ok(announcer.buildResponse(record(size, peer), 0, want, 1, out, 0, handles))
           assert.equal(announcer.count4, count)
           return Array.from({ length: count }, (_, i) => `${out[i * 3]}:${out[i * 3 + 2]}`).sort()
         }
@@ -94,12 +94,12 @@ test('does not throw when it reads a partly written set', () => {
   const { store } = tableOf([20])
   const words = record(20, 1)
   const at = store.torrent(words, WORD_HASH) + T_SEEDERS
-  const [announcer, ahead] = [new Announcer(store, 1), new ReadAhead(store)]
+  const [announcer, prefetcher] = [new Announcer(store, 1), new Prefetcher(store)]
   for (const root of [-1, store.peers4.words.length / 3 - 2, 2 ** 31 - 1])
     for (const form of [12, 32, 56]) {
       store.torrents.set([root, 40 | (form << 26)], at)
-      ahead.note(0, words, WORD_HASH, 11, words[0]!, 1)
-      ahead.forAnswers()
-      assert.ok(announcer.answer(words, 0, 30, 1, new Uint16Array(90), 0))
+      prefetcher.register(0, words, WORD_HASH, 11, words[0]!, 1)
+      prefetcher.forResponses()
+      assert.ok(announcer.buildResponse(words, 0, 30, 1, new Uint16Array(90), 0))
     }
 })

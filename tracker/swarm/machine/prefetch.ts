@@ -40,7 +40,7 @@ const marks = new Int32Array(BATCH_SIZE)
  * `noted`: the positions in this batch. `open`: those whose torrent has not been found yet. `slots`: the
  * index slot that each probes next. `records`: the record that the slot points to.
  */
-const noted = new Int32Array(BATCH_SIZE)
+const registered = new Int32Array(BATCH_SIZE)
 const open = new Int32Array(BATCH_SIZE)
 const slots = new Int32Array(BATCH_SIZE)
 const records = new Int32Array(BATCH_SIZE)
@@ -53,13 +53,13 @@ const sizes = new Int32Array(leaves.length)
 /** One word offset per cache line to load. A page has 12 lines, and `listRun` writes a few extra entries. */
 const lines = new Int32Array(leaves.length * 13 + 4)
 
-export class ReadAhead {
+export class Prefetcher {
   declare private readonly store: Store
   /** For each batch position, the likely record offset of its torrent, or -1 if none was found. */
-  readonly guesses = new Int32Array(BATCH_SIZE).fill(-1)
+  readonly torrentHints = new Int32Array(BATCH_SIZE).fill(-1)
   private count = 0
   /** Keeps the compiler from eliminating the loads. */
-  sum = 0
+  loadSink = 0
 
   constructor(store: Store) {
     this.store = store
@@ -70,9 +70,9 @@ export class ReadAhead {
    * record is prefetched. `position` must be below MAX_PREFETCH_BATCH, and `word0` is as in tracker/swarm/table/change.ts. Finish
    * the batch with `forAnswers` or `forChanges` before another instance on this thread registers anything.
    */
-  note(position: number, words: Int32Array, at: number, address: number, word0: number, mark: number): void {
+  register(position: number, words: Int32Array, at: number, address: number, word0: number, mark: number): void {
     const n = this.count++
-    noted[n] = open[n] = position
+    registered[n] = open[n] = position
     heads[position] = words[at]!
     addresses[position] = address | 0
     kinds[position] = word0 | 0
@@ -84,7 +84,7 @@ export class ReadAhead {
    * Prefetches for building responses. Each `mark` is the random number that selects the peers
    * (`Windows.lot`).
    */
-  forAnswers(): void {
+  forResponses(): void {
     this.peers(this.torrents(), false)
   }
 
@@ -106,10 +106,10 @@ export class ReadAhead {
     if (old === 0) return count
     let missed = 0
     for (let j = 0; j < count; j++) {
-      const position = noted[j]!
+      const position = registered[j]!
       open[missed] = position
       slots[missed] = hashes[position]!
-      missed += this.guesses[position]! >>> 31
+      missed += this.torrentHints[position]! >>> 31
     }
     this.search(missed, old)
     return count
@@ -124,7 +124,7 @@ export class ReadAhead {
    * no branch waits for a load.
    */
   private probe(n: number, base: number): number {
-    const { guesses } = this
+    const { torrentHints } = this
     const { index, torrents: T } = this.store
     for (let j = 0; j < n; j++) records[j] = (index[base | (slots[j]! & (base - 1))]! - 1) * RECORD
     let sum = 0
@@ -133,7 +133,7 @@ export class ReadAhead {
       const k = Math.max(records[j]!, 0)
       sum ^= T[k]! ^ T[k | T_EXTENSION]!
     }
-    this.sum = sum
+    this.loadSink = sum
     let left = 0
     for (let j = 0; j < n; j++) {
       const position = open[j]!
@@ -141,7 +141,7 @@ export class ReadAhead {
       const empty = k >> 31
       const differs = T[k & ~empty]! ^ heads[position]!
       const other = (differs | (0 - differs)) >> 31
-      guesses[position] = k | other | empty
+      torrentHints[position] = k | other | empty
       open[left] = position
       slots[left] = slots[j]! + 1
       left += other & ~empty & 1
@@ -150,13 +150,13 @@ export class ReadAhead {
   }
 
   /** Prefetches the peers of `count` refresh words. IPv6 peers are skipped. */
-  forTouches(words: Int32Array, count: number): void {
+  forRefreshes(words: Int32Array, count: number): void {
     const { peers4 } = this.store
     for (let i = 0; i < count; i++) {
       const word = words[i]!
       lines[i] = (word & REFRESH_IPV6) === 0 ? refreshedUnit(peers4, word) * 3 + 1 : 0
     }
-    this.sum = readLines(peers4.words, count)
+    this.loadSink = readLines(peers4.words, count)
   }
 
   private peers(n: number, changes: boolean): void {
@@ -164,8 +164,8 @@ export class ReadAhead {
     let count = 0
     let listed = 0
     for (let j = 0; j < n; j++) {
-      const position = noted[j]!
-      const k = this.guesses[position]!
+      const position = registered[j]!
+      const k = this.torrentHints[position]!
       const word0 = kinds[position]!
       if (k < 0 || (word0 & IPV6) !== 0) continue
       const seeder = (word0 & SEEDER) !== 0
@@ -188,21 +188,21 @@ export class ReadAhead {
         }
       }
     }
-    this.sum = readLines(peers4.words, listLeaves(listed, peers4, count))
+    this.loadSink = readLines(peers4.words, listLeaves(listed, peers4, count))
   }
 
   private tags(n: number): void {
     const { store } = this
     let count = 0
     for (let j = 0; j < n; j++) {
-      const k = this.guesses[noted[j]!]!
+      const k = this.torrentHints[registered[j]!]!
       if (k < 0 || (store.torrents[k + T_FLAGS]! & TAGGED) === 0) continue
       const at = store.extension(k) + E_TAGS
       const depth = formOf(store.extensions[at + 1]!) - 32
       if (depth >= 0)
-        leaves[count++] = store.extensions[at]! + slotOf(store.hashing.words(marks, noted[j]!, 1), depth)
+        leaves[count++] = store.extensions[at]! + slotOf(store.hashing.words(marks, registered[j]!, 1), depth)
     }
-    this.sum = readLines(store.tags.words, listLeaves(0, store.tags, count))
+    this.loadSink = readLines(store.tags.words, listLeaves(0, store.tags, count))
   }
 }
 

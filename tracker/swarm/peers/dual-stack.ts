@@ -24,9 +24,9 @@ const {
  * A torrent gets a tag index when one of its sets reaches this size. Below it, a scan is cheap enough not to
  * spend the memory.
  */
-const INDEXED_FROM = 256
+const TAG_INDEX_MIN_PEERS = 256
 /** The index is dropped when all sets are smaller than this. The gap prevents flapping. */
-const INDEXED_UNTIL = 128
+const TAG_INDEX_DROP_PEERS = 128
 
 export const tagOf = (family: Family, unit: number): number => {
   const q = unit * family.stride + family.keyLength + 1
@@ -127,7 +127,7 @@ export function rememberTag(
   hash: number,
 ): boolean {
   if ((store.torrents[k + T_FLAGS]! & TAGGED) === 0) {
-    if (hasSetOf(store, k, INDEXED_FROM)) indexAll(store, k)
+    if (hasSetOf(store, k, TAG_INDEX_MIN_PEERS)) indexAll(store, k)
   } else if (tag !== 0) addTag(store, k, tag, hash)
   if (tag === 0) return false
   const counterpart = findTagged(store, k, !v6, tag)
@@ -155,7 +155,7 @@ export function forgetTag(
   setTagKey(store.tags, tag, hash)
   const unit = store.tags.find(store.extensions, e + E_TAGS)
   if (unit >= 0) store.tags.remove(store.extensions, e + E_TAGS, unit)
-  if (!hasSetOf(store, k, INDEXED_UNTIL)) {
+  if (!hasSetOf(store, k, TAG_INDEX_DROP_PEERS)) {
     store.tags.clear(store.extensions, e + E_TAGS)
     store.torrents[k + T_FLAGS]! &= ~TAGGED
   }
@@ -224,6 +224,6 @@ export function countPairs(store: Store, k: number): void {
 
 /** Builds the tag index if needed and recounts the pairs, after peers were loaded without tag bookkeeping. */
 export function rebuildTagState(store: Store, k: number): void {
-  if (hasSetOf(store, k, INDEXED_FROM)) indexAll(store, k)
+  if (hasSetOf(store, k, TAG_INDEX_MIN_PEERS)) indexAll(store, k)
   countPairs(store, k)
 }

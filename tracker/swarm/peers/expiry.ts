@@ -20,8 +20,8 @@ const SWEEP_ROUND_MS = 60_000
  * tolerates an announce that is late by a quarter of the maximum interval. Applies from cluster version
  * SOLE_PEER_FROM.
  */
-const SOLE_PEER_LIFE = 0.625
-const SOLE_PEER_FROM = 2
+const SOLE_PEER_LIFETIME = 0.625
+const SOLE_PEER_MIN_VERSION = 2
 
 /**
  * Removes peers that have not announced for twice the maximum interval, and WebSocket peers whose replica is
@@ -32,17 +32,17 @@ export function sweep(table: Table, stepMs: number): void {
   const c = store.control
   const top = c[C_TORRENT_TOP]!
   expireSocketOwners(store)
-  table.accounting.sweep(stepMs, lifeBucketsOf(store), (hash, tag) => table.turnOut(hash, tag))
+  table.accounting.sweep(stepMs, lifetimeBucketsOf(store), (hash, tag) => table.evictByTag(hash, tag))
   if (top === 0) return
   const share = Math.ceil((top * stepMs) / SWEEP_ROUND_MS)
-  const life = lifeBucketsOf(store)
-  const soleLife = store.level >= SOLE_PEER_FROM && store.nearlyFull ? Math.ceil(life * SOLE_PEER_LIFE) : life
+  const life = lifetimeBucketsOf(store)
+  const soleLifetime = store.clusterVersion >= SOLE_PEER_MIN_VERSION && store.isNearlyFull ? Math.ceil(life * SOLE_PEER_LIFETIME) : life
   let remaining = Math.min(top, Math.max(MIN_SWEEP_TORRENTS, share))
   let removalsLeft = MAX_SWEEP_PEERS
   let at = c[C_SWEEP]! % top
   for (; remaining > 0 && removalsLeft > 0; remaining--) {
     if (store.torrents[at * RECORD + T_STATE] === 1)
-      removalsLeft -= sweepTorrent(table, at * RECORD, life, soleLife)
+      removalsLeft -= sweepTorrent(table, at * RECORD, life, soleLifetime)
     at++
     if (at < top) continue
     at = 0
@@ -52,16 +52,16 @@ export function sweep(table: Table, stepMs: number): void {
 }
 
 /** Returns the peer lifetime in time buckets. */
-export const lifeBucketsOf = ({ control }: Store): number =>
+export const lifetimeBucketsOf = ({ control }: Store): number =>
   Math.ceil((2 * control[C_SETTINGS + 1]! * 1000) / BUCKET_MS)
 
 /**
  * Sweeps one torrent and returns the number of removed peers. `soleLife` is the lifetime of a swarm's only
  * peer, which can be shorter because no other peer needs it.
  */
-function sweepTorrent(table: Table, k: number, normalLife: number, soleLife: number): number {
+function sweepTorrent(table: Table, k: number, normalLifetime: number, soleLifetime: number): number {
   const s = table.store
-  const life = soleLife < normalLife && s.seeders(k) + s.leechers(k) === 1 ? soleLife : normalLife
+  const life = soleLifetime < normalLifetime && s.seeders(k) + s.leechers(k) === 1 ? soleLifetime : normalLifetime
   const now = s.control[C_BUCKET]!
   const denied = s.accessActive && !allowed(s, s.torrents, k)
   const isExpired = (family: Family, unit: number): boolean =>
@@ -89,7 +89,7 @@ function sweepTorrent(table: Table, k: number, normalLife: number, soleLife: num
         (family, unit) => isOrphaned(s, unit) || isExpired(family, unit),
         (unit) => {
           removeWeb(s, e, seeder, unit)
-          if (table.isEmpty(k)) table.noteEmpty(k)
+          if (table.isEmpty(k)) table.markEmpty(k)
         },
       )
   if (gone > 0) s.count('expired', gone)
@@ -137,9 +137,9 @@ function removeAll(
   })
   for (let i = 0; i < keys.length; i += keyLength) {
     for (let j = 0; j < keyLength; j++) family.key[j] = keys[i + j]!
-    table.enter(k)
+    table.beginWrite(k)
     remove(family.find(set, at))
-    table.leaveSection(k)
+    table.endWrite(k)
   }
   return keys.length / keyLength
 }

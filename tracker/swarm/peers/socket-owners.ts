@@ -19,7 +19,7 @@ import {
 import type { Store } from '../table/store.ts'
 
 /** First cluster version that stores WebSocket peers. */
-export const WEB_FROM = 3
+export const WEBSOCKET_MIN_VERSION = 3
 /**
  * An owner expires after this many milliseconds without a batch. A member with WebSocket peers sends one at
  * least three times as often.

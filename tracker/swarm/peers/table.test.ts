@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Announcer } from '../queries/announce.ts'
-import { Apply } from '../machine/apply.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { COMPLETED, IPV6, LEAVE, PUT, SEEDER } from '../table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { allocate, BUCKET_MS, type Limits, limitsFor } from '../table/layout.ts'
@@ -18,7 +18,7 @@ const LIMITS: Limits = limitsFor(64 << 20, false)
 
 function setUp(limits: Limits = LIMITS, ordered = true, level = 1) {
   const store = new Store(allocate(limits, ordered))
-  const apply = new Apply(store, { part: () => {}, batch: () => {} })
+  const apply = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
   apply.apply(
     bootstrapEntry({
       clusterId: '0123456789abcdef0123456789abcdef',
@@ -55,7 +55,7 @@ class Driver {
     this.writer.begin(2 ** 40 + 5, 1, ++this.number)
     const ring = { words: this.words, at: (n: number) => n * RING }
     assert.equal(this.writer.addChanges(0, ring, 0, changes.length), changes.length)
-    if (refreshes.length > 0) this.writer.addTouches(0, Int32Array.from(refreshes), refreshes.length)
+    if (refreshes.length > 0) this.writer.addRefreshes(0, Int32Array.from(refreshes), refreshes.length)
     return batchEntry(this.timeMs, [this.writer.bytes()])
   }
 }
@@ -83,7 +83,7 @@ function readSwarm(w: ReturnType<typeof setUp>, hash: number, seeder: boolean) {
   const words = new Int32Array(RING)
   record({ kind: PUT, flags: seeder ? SEEDER : 0, port: 9999, address: [0x09090909], hash, tag: 0 }, words, 0)
   const out = new Uint16Array(200_000)
-  assert.equal(w.announcer.answer(words, 0, 20_000, 3, out, 0), true)
+  assert.equal(w.announcer.buildResponse(words, 0, 20_000, 3, out, 0), true)
   const peers = new Set<string>()
   const a = w.announcer
   let d = 0
@@ -130,7 +130,7 @@ function churn(
   const r = new Random(seed)
   const w = setUp(LIMITS, true, level)
   const model = new Model()
-  model.level = level
+  model.clusterVersion = level
   const driver = new Driver()
   for (let round = 0; round < o.rounds; round++) {
     const changes = Array.from({ length: 200 }, () => randomChange(r, o))
@@ -211,7 +211,7 @@ test('expires a peer after twice the maximum interval unless it refreshes', () =
     const out = new Uint16Array(600)
     const refreshes: number[] = []
     if (w.announcer.announce(words, 0, 50, 1, out, 0) === 1) {
-      refreshes.push(w.announcer.touch)
+      refreshes.push(w.announcer.refreshWord)
       touched++
     }
     w.apply.apply(driver.entry([], refreshes))

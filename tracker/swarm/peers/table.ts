@@ -82,7 +82,7 @@ export class Table {
     }
     let k = s.torrent(words, hash, guess)
     const passkeysEnabled = passkeyMode(s) !== PASSKEYS_OFF
-    if (passkeysEnabled && !this.accounting.admits(words, at, hash)) {
+    if (passkeysEnabled && !this.accounting.isAdmitted(words, at, hash)) {
       s.count('peers_refused_by_passkey')
       return
     }
@@ -91,12 +91,12 @@ export class Table {
       this.store.count('torrents_refused_full')
       return
     }
-    this.enter(k)
+    this.beginWrite(k)
     if (!this.putPeer(k, words, at, hash)) {
       this.store.count('peers_refused_full')
-      if (this.isEmpty(k)) this.noteEmpty(k)
+      if (this.isEmpty(k)) this.markEmpty(k)
     } else if (passkeysEnabled) this.accounting.count(words, at, hash, false)
-    this.leaveSection(k)
+    this.endWrite(k)
     this.dropIfUnused(k)
   }
 
@@ -120,10 +120,10 @@ export class Table {
       s.count('torrents_refused_full')
       return
     }
-    this.enter(k)
+    this.beginWrite(k)
     s.count(writePublication(s, k, words, at) ? 'publications' : 'publications_refused_full')
-    if (this.isEmpty(k)) this.noteEmpty(k)
-    this.leaveSection(k)
+    if (this.isEmpty(k)) this.markEmpty(k)
+    this.endWrite(k)
     this.dropIfUnused(k)
   }
 
@@ -160,7 +160,7 @@ export class Table {
         tag = 0
         this.store.count('tag_clashes')
       } else if (sameTag !== null) {
-        this.takeMoved(k, v6, family, tag, sameTag)
+        this.removeMovedEntry(k, v6, family, tag, sameTag)
         if (!known) wasSeeder = sameTag.seeder
         known = true
       }
@@ -174,7 +174,7 @@ export class Table {
         return false
       }
       if (old >= 0) family.remove(set, other, family.find(set, other))
-      this.notePrivate(k, words, at)
+      this.markPrivate(k, words, at)
     }
     this.writeUnit(family, unit, tag, words, at, hash)
     const otherFamilySeeds = rememberTag(this.store, k, v6, tag, seeder, family.hashOf(unit))
@@ -206,11 +206,11 @@ export class Table {
    * The rule depends on the cluster version.
    */
   private hasMoved(family: Family, unit: number): boolean {
-    return samePort(family, unit) || (this.store.level >= MOVES_BY_ADDRESS && sameAddress(family, unit))
+    return samePort(family, unit) || (this.store.clusterVersion >= MOVES_BY_ADDRESS && sameAddress(family, unit))
   }
 
   /** Removes the old entry of a client that has moved to the endpoint in `family.key`. */
-  private takeMoved(k: number, v6: boolean, family: Family, tag: number, from: Found): void {
+  private removeMovedEntry(k: number, v6: boolean, family: Family, tag: number, from: Found): void {
     forgetTag(this.store, k, v6, tag, from.seeder, family.hashOf(from.unit))
     const set = v6 ? this.store.extensions : this.store.torrents
     const base = v6 ? this.store.extension(k) : k
@@ -249,7 +249,7 @@ export class Table {
     if (base < 0) return
     const family = this.readKey(words, at)
     if ((words[at]! & WEB) !== 0) {
-      this.leaveWeb(k, base, words, at)
+      this.removeWebPeer(k, base, words, at)
       return
     }
     const set = v6 ? s.extensions : s.torrents
@@ -259,48 +259,48 @@ export class Table {
       const unit = family.find(set, setAt)
       if (unit < 0) continue
       known = true
-      this.leaveFrom(k, v6, seeder, unit)
+      this.removeFromSet(k, v6, seeder, unit)
     }
-    if (!known && s.level >= MOVES_BY_ADDRESS) this.leaveMoved(k, v6, family, tagIn(words, at, hash))
+    if (!known && s.clusterVersion >= MOVES_BY_ADDRESS) this.removeMovedPeer(k, v6, family, tagIn(words, at, hash))
     this.dropIfUnused(k)
   }
 
-  private leaveWeb(k: number, e: number, words: Int32Array, at: number): void {
+  private removeWebPeer(k: number, e: number, words: Int32Array, at: number): void {
     const s = this.store
     const gone = releaseOwner(s, e, words, at, socketOwnerBit(s, this.member, this.incarnation))
     if (gone === null) return
-    this.enter(k)
+    this.beginWrite(k)
     removeWeb(s, e, gone.seeder, gone.unit)
-    if (this.isEmpty(k)) this.noteEmpty(k)
-    this.leaveSection(k)
+    if (this.isEmpty(k)) this.markEmpty(k)
+    this.endWrite(k)
     s.count('leaves')
     this.dropIfUnused(k)
   }
 
-  private leaveFrom(k: number, v6: boolean, seeder: boolean, unit: number): void {
-    this.enter(k)
+  private removeFromSet(k: number, v6: boolean, seeder: boolean, unit: number): void {
+    this.beginWrite(k)
     this.removePeer(k, v6, seeder, unit)
-    this.leaveSection(k)
+    this.endWrite(k)
     this.store.count('leaves')
   }
 
   /** Removes a client that moved and sent `stopped` before any other announce from its new endpoint. */
-  private leaveMoved(k: number, v6: boolean, family: Family, tag: number): void {
+  private removeMovedPeer(k: number, v6: boolean, family: Family, tag: number): void {
     const sameTag = tag === 0 ? null : findTagged(this.store, k, v6, tag)
     if (sameTag !== null && this.hasMoved(family, sameTag.unit))
-      this.leaveFrom(k, v6, sameTag.seeder, sameTag.unit)
+      this.removeFromSet(k, v6, sameTag.seeder, sameTag.unit)
   }
 
   /**
    * Evicts the IPv4 and IPv6 peers with this tag from the torrent. WebSocket peers are removed when their
    * sockets close.
    */
-  turnOut(infoHash: Int32Array, tag: number): void {
+  evictByTag(infoHash: Int32Array, tag: number): void {
     const k = this.store.torrent(infoHash, 0)
     if (k < 0) return
     for (const v6 of [false, true]) {
       const found = findTagged(this.store, k, v6, tag)
-      if (found !== null) this.leaveFrom(k, v6, found.seeder, found.unit)
+      if (found !== null) this.removeFromSet(k, v6, found.seeder, found.unit)
     }
     this.dropIfUnused(k)
   }
@@ -309,7 +309,7 @@ export class Table {
    * Applies a refresh word (tracker/swarm/entries/refreshes.ts). A stale one is dropped. The peer's next announce makes up for it,
    * because a peer lives for at least two intervals.
    */
-  touch(word: number): void {
+  refresh(word: number): void {
     const family = (word & REFRESH_IPV6) !== 0 ? this.store.peers6 : this.store.peers4
     const unit = refreshedUnit(family, word)
     if (unit >= family.pages.top * 64 || refreshWordOf(family, unit) !== word) {
@@ -328,7 +328,7 @@ export class Table {
     if (tag !== 0) forgetTag(this.store, k, v6, tag, seeder, family.hashOf(unit))
     const set = v6 ? this.store.extensions : this.store.torrents
     family.remove(set, this.setAt(v6 ? this.store.extension(k) : k, v6, seeder), unit)
-    if (this.isEmpty(k)) this.noteEmpty(k)
+    if (this.isEmpty(k)) this.markEmpty(k)
   }
 
   setAt(base: number, v6: boolean, seeder: boolean): number {
@@ -361,12 +361,12 @@ export class Table {
       c[C_TORRENT_TOP] = number + 1
     }
     const k = number * RECORD
-    this.enter(k)
+    this.beginWrite(k)
     for (let i = 0; i < 5; i++) s.torrents[k + i] = words[hash + i]!
     for (let i = T_COMPLETED; i < RECORD; i++) s.torrents[k + i] = 0
     s.torrents[k + T_STATE] = 1
     c[C_TORRENTS]!++
-    this.leaveSection(k)
+    this.endWrite(k)
     insertIndex(s, number + 1)
     return k
   }
@@ -380,7 +380,7 @@ export class Table {
     return sizeOf(E[e + E_LEECHERS + 1]!) + sizeOf(E[e + E_SEEDERS + 1]!) === 0 && !hasWeb(this.store, e)
   }
 
-  noteEmpty(k: number): void {
+  markEmpty(k: number): void {
     this.store.torrents[k + T_EMPTY_SINCE] = this.store.control[C_BUCKET]! | 0x10000
   }
 
@@ -401,7 +401,7 @@ export class Table {
   /** Removes a torrent and frees everything that it holds. */
   drop(k: number): void {
     const s = this.store
-    this.enter(k)
+    this.beginWrite(k)
     removeIndex(s, k / RECORD + 1)
     const e = s.extension(k)
     for (const at of [T_LEECHERS, T_SEEDERS]) s.peers4.clear(s.torrents, k + at)
@@ -418,7 +418,7 @@ export class Table {
     s.torrents[k + T_FREE] = s.control[C_TORRENT_FREE]!
     s.control[C_TORRENT_FREE] = k / RECORD + 1
     s.control[C_TORRENTS]!--
-    this.leaveSection(k)
+    this.endWrite(k)
   }
 
   private isDenied(k: number): boolean {
@@ -426,7 +426,7 @@ export class Table {
   }
 
   /** Flags a swarm that has a non-public address, so that responses to public clients filter its peers. */
-  private notePrivate(k: number, words: Int32Array, at: number): void {
+  private markPrivate(k: number, words: Int32Array, at: number): void {
     const v6 = (words[at]! & IPV6) !== 0
     const kind = v6
       ? addressClass6(words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!)
@@ -435,19 +435,19 @@ export class Table {
   }
 
   /** Takes the swarm's seqlock for writing. Readers discard what they read until `leaveSection`. */
-  enter(k: number): void {
+  beginWrite(k: number): void {
     const s = this.store
     if (s.cow.active) {
-      s.cow.before(T_BUFFER, k * 4, (k + RECORD) * 4)
+      s.cow.beforeWrite(T_BUFFER, k * 4, (k + RECORD) * 4)
       const e = s.extension(k)
       if (e >= 0) s.guardExtension(e)
     }
-    s.keepCounts(k)
+    s.savePreviousCounts(k)
     if (s.buffers.ordered) Atomics.add(s.torrents, k + T_SEQUENCE, 1)
     else lock(s.torrents, k + T_SEQUENCE)
   }
 
-  leaveSection(k: number): void {
+  endWrite(k: number): void {
     const T = this.store.torrents
     Atomics.store(T, k + T_SEQUENCE, (T[k + T_SEQUENCE]! + 1) & 0x3fffffff)
   }

@@ -22,7 +22,7 @@ export const FIRST_LEVEL = 8
 const INDEX_BUFFER = bufferNumber('index')
 
 function write(store: Store, slot: number, value: number): void {
-  if (store.cow.active) store.cow.before(INDEX_BUFFER, slot * 4, slot * 4 + 4)
+  if (store.cow.active) store.cow.beforeWrite(INDEX_BUFFER, slot * 4, slot * 4 + 4)
   Atomics.store(store.index, slot, value)
 }
 
@@ -36,7 +36,7 @@ export function insertIndex(store: Store, entry: number): void {
     c[C_INDEX_CURSOR] = 0
     Atomics.add(c, C_INDEX_SEQUENCE, 1)
   }
-  if (c[C_INDEX_OLD] !== 0) moveSome(store)
+  if (c[C_INDEX_OLD] !== 0) migrateSlots(store)
   insertEntry(store, entry)
 }
 
@@ -50,7 +50,7 @@ function insertEntry(store: Store, entry: number): void {
 }
 
 /** Copies a few entries to the new table. The old table keeps them until the migration is complete. */
-function moveSome(store: Store): void {
+function migrateSlots(store: Store): void {
   const c = store.control
   const base = 2 ** c[C_INDEX_OLD]!
   let cursor = c[C_INDEX_CURSOR]!
@@ -61,7 +61,7 @@ function moveSome(store: Store): void {
   c[C_INDEX_CURSOR] = cursor
   if (cursor < base) return
   Atomics.add(c, C_INDEX_SEQUENCE, 1)
-  if (store.cow.active) store.cow.before(INDEX_BUFFER, base * 4, base * 8)
+  if (store.cow.active) store.cow.beforeWrite(INDEX_BUFFER, base * 4, base * 8)
   store.index.fill(0, base, base * 2)
   c[C_INDEX_OLD] = 0
   Atomics.add(c, C_INDEX_SEQUENCE, 1)
@@ -114,8 +114,8 @@ function closeGap(store: Store, gap: number): void {
     slot = (slot + 1) & mask
     const entry = store.index[base + slot]!
     if (entry === 0) break
-    const home = store.hashOf(store.torrents, (entry - 1) * RECORD) & mask
-    if (((slot - home) & mask) >= ((slot - hole) & mask)) {
+    const homeSlot = store.hashOf(store.torrents, (entry - 1) * RECORD) & mask
+    if (((slot - homeSlot) & mask) >= ((slot - hole) & mask)) {
       write(store, base + hole, entry)
       hole = slot
     }
@@ -141,7 +141,7 @@ export function rehashIndex(store: Store): (meanwhile: () => void) => void {
     Atomics.add(c, C_INDEX_SEQUENCE, 1)
     // If a resize was in progress, clear the old table too.
     const from = c[C_INDEX_OLD] === 0 ? base : 2 ** c[C_INDEX_OLD]!
-    if (store.cow.active) store.cow.before(INDEX_BUFFER, from * 4, base * 8)
+    if (store.cow.active) store.cow.beforeWrite(INDEX_BUFFER, from * 4, base * 8)
     store.index.fill(0, from, base)
     store.index.set(fresh, base)
     c[C_INDEX_OLD] = 0

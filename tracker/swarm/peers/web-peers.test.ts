@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { Apply } from '../machine/apply.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { COMPLETED, LEAVE, PUT, SEEDER } from '../table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { memberAt } from './socket-owners.ts'
@@ -24,7 +24,7 @@ const idOf = (n: number): Uint8Array => Buffer.from(`-WW0210-${String(n).padStar
 
 class World {
   readonly store = new Store(allocate(LIMITS, true))
-  readonly apply = new Apply(this.store, { part: () => {}, batch: () => {} })
+  readonly apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
   readonly model = new Model()
   readonly lives = MEMBERS.map(() => 1)
   private readonly numbers = MEMBERS.map(() => 0)
@@ -52,7 +52,7 @@ class World {
   /** Applies a member's batch of random changes to both the table and the model. */
   batch(r: Random, member: number, browsers: number, swarms: number, leaves: number): void {
     const owner = `${member}/${this.lives[member]}`
-    if (this.numbers[member] === 0) this.model.endHome(`${member}/${this.lives[member]! - 1}`)
+    if (this.numbers[member] === 0) this.model.removeOwner(`${member}/${this.lives[member]! - 1}`)
     const words = new Int32Array(RING * 64)
     for (let i = 0; i < 64; i++) {
       const [hash, id] = [r.below(swarms), r.below(browsers)]
@@ -78,16 +78,16 @@ class World {
     const record = new Int32Array(RING)
     for (let hash = 0; hash < swarms; hash++) {
       webRecord(record, PUT, 0, idOf(999_999), hashOf(hash))
-      assert.equal(a.tell(record, 0, MAX_OFFER_PEERS), true)
+      assert.equal(a.buildResponse(record, 0, MAX_OFFER_PEERS), true)
       const swarm = this.model.swarms.get(String(hash))
       const { seeders, leechers } = this.model.counts(String(hash))
       assert.deepEqual([a.seeders, a.leechers], [seeders, leechers], `${context}: swarm ${hash}`)
-      assert.equal(a.found, Math.min(MAX_OFFER_PEERS, swarm?.browsers.size ?? 0), context)
-      for (let i = 0; i < a.found; i++) {
+      assert.equal(a.peerCount, Math.min(MAX_OFFER_PEERS, swarm?.browsers.size ?? 0), context)
+      for (let i = 0; i < a.peerCount; i++) {
         const id = Number(Buffer.from(a.peerIds.subarray(i * 20 + 8, i * 20 + 20)).toString())
-        const homes = [...Array(16).keys()].map((bit) => a.homes[i]! & (1 << bit)).filter((bit) => bit !== 0)
-        const expected = [...swarm!.browsers.get(String(id))!.homes].map((h) => MEMBERS[Number(h[0])]!)
-        assert.deepEqual(homes.map((bit) => memberAt(this.store, bit)).sort(), expected.sort(), context)
+        const owners = [...Array(16).keys()].map((bit) => a.owners[i]! & (1 << bit)).filter((bit) => bit !== 0)
+        const expected = [...swarm!.browsers.get(String(id))!.owners].map((h) => MEMBERS[Number(h[0])]!)
+        assert.deepEqual(owners.map((bit) => memberAt(this.store, bit)).sort(), expected.sort(), context)
       }
     }
   }
@@ -119,7 +119,7 @@ test('a snapshot contains WebSocket peers and their owners, and both tables then
   for (const chunk of takeSnapshot(w.store).chunks()) restorer.add(chunk)
   restorer.finish()
   assert.equal(digest(copy), digest(w.store))
-  const further = new Apply(copy, { part: () => {}, batch: () => {} })
+  const further = new EntryApplier(copy, { onPart: () => {}, onBatch: () => {} })
   for (const store of [w.apply, further]) {
     store.forgetMember(MEMBERS[1]!)
     for (let i = 1; i < 5; i++) store.apply(batchEntry(10_000_000 + i * 2000, []))

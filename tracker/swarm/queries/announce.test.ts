@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Announcer, CHANGE, NONE, REFRESH } from './announce.ts'
-import { Apply } from '../machine/apply.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER, STARTED, WORD_DETAILS, WORD_TAG } from '../table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { allocate, BUCKET_MS, limitsFor } from '../table/layout.ts'
@@ -22,7 +22,7 @@ const EVENTS = [0, 0, 0, 0, STARTED, COMPLETED, LEAVE]
 class World {
   readonly model = new Model()
   private readonly store: Store
-  private readonly apply: Apply
+  private readonly apply: EntryApplier
   private readonly announcer: Announcer
   private readonly writer = new BatchWriter(1 << 16)
   private readonly words = new Int32Array(RECORD)
@@ -33,17 +33,17 @@ class World {
   constructor(level: number, details: boolean) {
     const limits = limitsFor(8 << 20, details)
     this.store = new Store(allocate(limits, true))
-    this.apply = new Apply(this.store, { part: () => {}, batch: () => {} })
+    this.apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
     this.announcer = new Announcer(this.store, 1)
     const interval = { intervalSeconds: INTERVAL_SECONDS, intervalMaxSeconds: INTERVAL_SECONDS }
     const bootstrap = { clusterId: '0'.repeat(32), hashSeed: 9, idKey: [1, 2], limits, level } as const
     const key = level < 2 ? {} : { hashKey: [1, 2, 3, 4] as const }
     this.apply.apply(bootstrapEntry({ ...bootstrap, ...key, settings: { ...DEFAULT_SETTINGS, ...interval } }))
-    this.model.level = level
+    this.model.clusterVersion = level
   }
 
   /** Advances cluster time by two seconds per entry and expires inactive peers in the model. */
-  pass(ms: number): void {
+  advanceTime(ms: number): void {
     for (const until = this.timeMs + ms; this.timeMs < until; ) {
       this.timeMs += 2000
       this.entry(() => {})
@@ -77,8 +77,8 @@ class World {
     const expectsChange = model.isChange(HASH, name, c.seeder, c.tag, event !== 0, peerId, INTERVAL_SECONDS)
     const what = announcer.announce(words, 0, 50, 3, this.out, 0)
     if (what === REFRESH) {
-      this.entry((writer) => writer.addTouches(0, Int32Array.of(announcer.touch), 1))
-      model.touch(HASH, name)
+      this.entry((writer) => writer.addRefreshes(0, Int32Array.of(announcer.refreshWord), 1))
+      model.refreshWord(HASH, name)
     } else if (what === CHANGE) {
       this.entry((writer) => writer.addChanges(0, { words, at: () => 0 }, 0, 1))
       if (event === LEAVE) model.leave(HASH, name, c.v6, c.tag)
@@ -95,7 +95,7 @@ class World {
     return { peers: this.store.peerCount, seeders, leechers }
   }
 
-  twinCounts() {
+  modelCounts() {
     const { seeders, leechers } = this.model.counts(HASH)
     return { peers: this.model.swarms.get(HASH)?.peers.size ?? 0, seeders, leechers }
   }
@@ -109,7 +109,7 @@ type Client = {
   peerId: number
   seeder: boolean
   /** If true, the client sends a new key with every announce. */
-  fickle: boolean
+  rotatesKey: boolean
 }
 
 /** Picks from few addresses and ports, so that clients collide, succeed one another and return. */
@@ -119,7 +119,7 @@ const randomClient = (r: Random): Client => ({
   tag: r.chance(0.2) ? 0 : 1 + r.below(12),
   peerId: 1 + r.below(6),
   seeder: r.chance(0.3),
-  fickle: r.chance(0.3),
+  rotatesKey: r.chance(0.3),
 })
 
 test('a known address and port refreshes even with a new key, and events and all other announces are changes', () => {
@@ -131,16 +131,16 @@ test('a known address and port refreshes even with a new key, and events and all
     const clients = Array.from({ length: 14 }, () => randomClient(r))
     for (let step = 0; step < 600; step++) {
       const c = r.pick(clients)
-      if (c.fickle) c.tag = 100 + r.below(1000)
+      if (c.rotatesKey) c.tag = 100 + r.below(1000)
       if (r.chance(0.05)) Object.assign(c, randomEndpoint(r))
       if (r.chance(0.05)) Object.assign(c, randomClient(r))
       if (r.chance(0.1)) c.seeder = !c.seeder
-      if (r.chance(0.15)) world.pass(2000 * r.below(30))
+      if (r.chance(0.15)) world.advanceTime(2000 * r.below(30))
       const event = r.pick(EVENTS)
       const [what, expectsChange] = world.announce(c, event, details)
       const where = `seed ${seed} step ${step}`
       assert.equal(what === CHANGE, expectsChange, where)
-      assert.deepEqual(world.counts(), world.twinCounts(), where)
+      assert.deepEqual(world.counts(), world.modelCounts(), where)
       if (what === CHANGE) seen.changes++
       else if (what === REFRESH) seen.refreshes++
       else seen.none++

@@ -43,9 +43,9 @@ export const DENIED = 3
 /** The swarm kept changing during the read. Treat this as CHANGE. */
 export const BUSY = 4
 
-const MAX_READ_TRIES = 4
+const MAX_READ_ATTEMPTS = 4
 /** Maximum number of read attempts for a scrape. It far outlasts a rebuild of the index. */
-const MAX_SCRAPE_TRIES = 1 << 24
+const MAX_SCRAPE_ATTEMPTS = 1 << 24
 const ALLOW_PRIVATE_AUTO = 0
 
 export class Announcer {
@@ -57,17 +57,17 @@ export class Announcer {
   count4 = 0
   count6 = 0
   /** Set by `answer`: true if the client is in the swarm, false if the state machine did not store it. */
-  known = false
+  isKnown = false
   /** After REFRESH, the word to put into the refresh ring. */
-  touch = 0
+  refreshWord = 0
   /** Hint: the torrent record that the next lookup tries first, or -1 for none. */
-  guess = -1
+  torrentHint = -1
   /** Number of reads that were retried because of a concurrent write. */
   retries = 0
   declare protected readonly store: Store
   declare private readonly accounts: Accounts
   declare protected readonly torrents: Int32Array
-  declare readonly windows: PeerSelector
+  declare readonly selector: PeerSelector
   declare protected readonly control: Int32Array
 
   /** `seed` is any number. It seeds the random selection of peers. */
@@ -76,7 +76,7 @@ export class Announcer {
     this.accounts = new Accounts(store)
     this.torrents = store.torrents
     this.control = store.control
-    this.windows = new PeerSelector(seed)
+    this.selector = new PeerSelector(seed)
   }
 
   /**
@@ -96,19 +96,19 @@ export class Announcer {
   ): number {
     const s = this.store
     const word0 = words[at]!
-    if ((word0 & KIND_MASK) !== LEAVE && this.denied(words, at)) return DENIED
+    if ((word0 & KIND_MASK) !== LEAVE && this.isDenied(words, at)) return DENIED
     if (bearsEvent(word0)) return CHANGE
-    if ((word0 & HAS_PASSKEY) !== 0 && this.accounts.isDue(words, at + WORD_HASH)) return CHANGE
-    this.windows.handles = handles
-    for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
-      const k = s.torrent(words, at + WORD_HASH, this.guess)
+    if ((word0 & HAS_PASSKEY) !== 0 && this.accounts.needsCommit(words, at + WORD_HASH)) return CHANGE
+    this.selector.handles = handles
+    for (let attempts = 0; attempts < MAX_READ_ATTEMPTS; attempts++) {
+      const k = s.torrent(words, at + WORD_HASH, this.torrentHint)
       if (k < 0) {
         this.clearResult()
         return CHANGE
       }
-      if (!this.enter(k)) continue
-      const decision = this.decide(k, words, at, want, families, out, o)
-      if (this.leave(k)) return decision
+      if (!this.beginRead(k)) continue
+      const decision = this.classify(k, words, at, want, families, out, o)
+      if (this.endRead(k)) return decision
     }
     return BUSY
   }
@@ -117,7 +117,7 @@ export class Announcer {
    * True if the access lists forbid the info_hash. Front ends check again after the change is applied,
    * because the local lists may have been stale.
    */
-  denied(words: Int32Array, at: number): boolean {
+  isDenied(words: Int32Array, at: number): boolean {
     return this.control[C_ACCESS + 1] !== 0 && !allowed(this.store, words, at + WORD_HASH)
   }
 
@@ -126,18 +126,18 @@ export class Announcer {
    * The torrent must be published as not private, or be unpublished and on the allow list. A peer that
    * announced itself from the same address and port takes precedence.
    */
-  takesLocal(words: Int32Array, at: number): boolean {
+  acceptsLocalPeer(words: Int32Array, at: number): boolean {
     const s = this.store
     const leaving = (words[at]! & KIND_MASK) === LEAVE
-    for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
+    for (let attempts = 0; attempts < MAX_READ_ATTEMPTS; attempts++) {
       const k = s.torrent(words, at + WORD_HASH)
       if (k < 0) return !leaving && onAllowList(s, words, at + WORD_HASH)
-      if (!this.enter(k)) continue
+      if (!this.beginRead(k)) continue
       const kind = publicationKind(s, k)
       this.locate(k, words, at)
       const family = (words[at]! & IPV6) === 0 ? s.peers4 : s.peers6
-      const own = this.me < 0 ? !leaving : tagOf(family, this.me) === words[at + WORD_TAG]
-      if (!this.leave(k)) continue
+      const own = this.ownSlot < 0 ? !leaving : tagOf(family, this.ownSlot) === words[at + WORD_TAG]
+      if (!this.endRead(k)) continue
       return own && (kind === OPEN || (kind === UNPUBLISHED && onAllowList(s, words, at + WORD_HASH)))
     }
     return false
@@ -147,7 +147,7 @@ export class Announcer {
    * Builds the response without classifying the announce, for use after its change was applied. Returns false
    * if the swarm kept changing.
    */
-  answer(
+  buildResponse(
     words: Int32Array,
     at: number,
     want: number,
@@ -157,21 +157,21 @@ export class Announcer {
     handles: Int32Array | null = null,
   ): boolean {
     const s = this.store
-    this.windows.handles = handles
-    for (let tries = 0; tries < MAX_READ_TRIES * 16; tries++) {
+    this.selector.handles = handles
+    for (let attempts = 0; attempts < MAX_READ_ATTEMPTS * 16; attempts++) {
       const before = s.indexSequence
-      const k = s.torrent(words, at + WORD_HASH, this.guess)
+      const k = s.torrent(words, at + WORD_HASH, this.torrentHint)
       if (k < 0) {
         this.clearResult()
-        this.known = false
+        this.isKnown = false
         if ((before & 1) === 0 && s.indexSequence === before) return true
         continue
       }
-      if (!this.enter(k)) continue
+      if (!this.beginRead(k)) continue
       this.locate(k, words, at)
-      this.known = this.me >= 0
+      this.isKnown = this.ownSlot >= 0
       this.fill(k, words, at, want, families, out, o)
-      if (this.leave(k)) return true
+      if (this.endRead(k)) return true
     }
     return false
   }
@@ -182,7 +182,7 @@ export class Announcer {
    */
   scrape(words: Int32Array, at: number): void {
     const s = this.store
-    for (let tries = 0; tries < MAX_SCRAPE_TRIES; tries++) {
+    for (let attempts = 0; attempts < MAX_SCRAPE_ATTEMPTS; attempts++) {
       const before = s.indexSequence
       const k = s.torrent(words, at)
       if (k < 0) {
@@ -190,14 +190,14 @@ export class Announcer {
         if ((before & 1) === 0 && s.indexSequence === before) break
         continue
       }
-      if (this.enter(k)) this.counts(k)
-      else this.countsBefore()
-      if (this.leave(k)) return
+      if (this.beginRead(k)) this.counts(k)
+      else this.readPreviousCounts()
+      if (this.endRead(k)) return
     }
     this.clearResult()
   }
 
-  private countsBefore(): void {
+  private readPreviousCounts(): void {
     const { before } = this.store
     this.seeders = before[B_SEEDERS]!
     this.leechers = before[B_LEECHERS]!
@@ -230,7 +230,7 @@ export class Announcer {
     this.completed = this.torrents[k + T_COMPLETED]!
   }
 
-  private enter(k: number): boolean {
+  private beginRead(k: number): boolean {
     if (!this.store.buffers.ordered) {
       lock(this.torrents, k + T_SEQUENCE)
       return true
@@ -240,7 +240,7 @@ export class Announcer {
     return false
   }
 
-  private leave(k: number): boolean {
+  private endRead(k: number): boolean {
     if (!this.store.buffers.ordered) {
       const now = Atomics.load(this.torrents, k + T_SEQUENCE)
       Atomics.store(this.torrents, k + T_SEQUENCE, now - 1)
@@ -255,23 +255,23 @@ export class Announcer {
    * The client's slot in the swarm, or -1. `meOther` is true if the slot is in the set of the opposite state
    * (seeder or leecher).
    */
-  protected me = -1
-  protected meOther = false
+  protected ownSlot = -1
+  protected ownSlotInOtherSet = false
 
   protected locate(k: number, words: Int32Array, at: number): void {
     const s = this.store
     const word0 = words[at]!
     const seeder = (word0 & SEEDER) !== 0
-    this.meOther = false
-    this.me = -1
+    this.ownSlotInOtherSet = false
+    this.ownSlot = -1
     if ((word0 & IPV6) === 0) {
       const f = s.peers4
       const address = words[at + 1]!
       const port = word0 >>> 16
-      this.me = f.find4(this.torrents, k + (seeder ? T_SEEDERS : T_LEECHERS), address, port)
-      if (this.me < 0) {
-        this.me = f.find4(this.torrents, k + (seeder ? T_LEECHERS : T_SEEDERS), address, port)
-        this.meOther = this.me >= 0
+      this.ownSlot = f.find4(this.torrents, k + (seeder ? T_SEEDERS : T_LEECHERS), address, port)
+      if (this.ownSlot < 0) {
+        this.ownSlot = f.find4(this.torrents, k + (seeder ? T_LEECHERS : T_SEEDERS), address, port)
+        this.ownSlotInOtherSet = this.ownSlot >= 0
       }
       return
     }
@@ -283,14 +283,14 @@ export class Announcer {
       f.key[2 * i + 1] = words[at + 1 + i]! >>> 16
     }
     f.key[8] = word0 >>> 16
-    this.me = f.find(s.extensions, e + (seeder ? 2 : 0))
-    if (this.me < 0) {
-      this.me = f.find(s.extensions, e + (seeder ? 0 : 2))
-      this.meOther = this.me >= 0
+    this.ownSlot = f.find(s.extensions, e + (seeder ? 2 : 0))
+    if (this.ownSlot < 0) {
+      this.ownSlot = f.find(s.extensions, e + (seeder ? 0 : 2))
+      this.ownSlotInOtherSet = this.ownSlot >= 0
     }
   }
 
-  protected decide(
+  protected classify(
     k: number,
     words: Int32Array,
     at: number,
@@ -300,19 +300,19 @@ export class Announcer {
     o: number,
   ): number {
     this.locate(k, words, at)
-    if (this.me < 0 || this.meOther) return CHANGE
+    if (this.ownSlot < 0 || this.ownSlotInOtherSet) return CHANGE
     const v6 = (words[at]! & IPV6) !== 0
     const family = v6 ? this.store.peers6 : this.store.peers4
-    const tag = tagOf(family, this.me)
+    const tag = tagOf(family, this.ownSlot)
     if (tag !== words[at + WORD_TAG] && (tag === 0 || !this.isSameClient(family, words, at))) return CHANGE
-    const stamp = family.units[this.me * family.stride + family.keyLength]!
+    const stamp = family.units[this.ownSlot * family.stride + family.keyLength]!
     const age = (this.control[C_BUCKET]! - stamp) & 0xffff
     let decision = NONE
     if (age !== 0) {
       // A refresh can be lost, so commit a full change in the last quarter of the peer's lifetime.
       if (age * BUCKET_MS > this.control[C_SETTINGS + 1]! * 1500) return CHANGE
       decision = REFRESH
-      this.touch = refreshWordOf(family, this.me)
+      this.refreshWord = refreshWordOf(family, this.ownSlot)
     }
     this.fill(k, words, at, want, families, out, o)
     return decision
@@ -326,7 +326,7 @@ export class Announcer {
   private isSameClient(family: Family, words: Int32Array, at: number): boolean {
     const { details } = family
     if (details.length === 0) return true
-    for (let i = 0; i < 5; i++) if (details[this.me * 12 + i] !== words[at + WORD_DETAILS + i]) return false
+    for (let i = 0; i < 5; i++) if (details[this.ownSlot * 12 + i] !== words[at + WORD_DETAILS + i]) return false
     return true
   }
 
@@ -345,16 +345,16 @@ export class Announcer {
     this.count6 = 0
     if (want <= 0 || (words[at]! & KIND_MASK) === LEAVE) return
     const s = this.store
-    const w = this.windows
+    const w = this.selector
     const v6 = (words[at]! & IPV6) !== 0
     const e = families === 1 ? -1 : s.extension(k)
     w.seeder = (words[at]! & SEEDER) !== 0
-    w.hidden = (this.torrents[k + T_FLAGS]! & HAS_PRIVATE) !== 0 && this.hidesPrivate(words, at)
-    w.meOther = this.meOther
+    w.hidePrivate = (this.torrents[k + T_FLAGS]! & HAS_PRIVATE) !== 0 && this.shouldHidePrivate(words, at)
+    w.ownSlotInOtherSet = this.ownSlotInOtherSet
     w.handle = 0
     let d = o
     if ((families & 1) !== 0) {
-      w.me = v6 ? -1 : this.me
+      w.ownSlot = v6 ? -1 : this.ownSlot
       w.tag = v6 ? this.ownTag(words, at) : 0
       const max4 = e < 0 ? want : this.ipv4Share(k, e, want)
       d = w.write(s.peers4, this.torrents, k + T_LEECHERS, max4, out, d)
@@ -362,7 +362,7 @@ export class Announcer {
     }
     if (e >= 0) {
       const from = d
-      w.me = v6 ? this.me : -1
+      w.ownSlot = v6 ? this.ownSlot : -1
       w.tag = v6 ? 0 : this.ownTag(words, at)
       d = w.write(s.peers6, s.extensions, e, want - this.count4, out, d)
       this.count6 = ((d - from) / 9) | 0
@@ -372,7 +372,7 @@ export class Announcer {
   /** Returns the tag that the client is stored with, or would be stored with. */
   private ownTag(words: Int32Array, at: number): number {
     const family = (words[at]! & IPV6) !== 0 ? this.store.peers6 : this.store.peers4
-    return (this.me < 0 ? 0 : tagOf(family, this.me)) || words[at + WORD_TAG]!
+    return (this.ownSlot < 0 ? 0 : tagOf(family, this.ownSlot)) || words[at + WORD_TAG]!
   }
 
   /** Returns how many IPv4 peers to include in a response with both families. */
@@ -386,7 +386,7 @@ export class Announcer {
   }
 
   /** True if private peers must be hidden from this client because its address is public. */
-  private hidesPrivate(words: Int32Array, at: number): boolean {
+  private shouldHidePrivate(words: Int32Array, at: number): boolean {
     if (this.control[C_SETTINGS + 4] !== ALLOW_PRIVATE_AUTO) return false
     const kind =
       (words[at]! & IPV6) === 0

@@ -23,10 +23,10 @@ export class PeerSelector {
    * and `meOther` is true if it is stored in the opposite state.
    */
   seeder = false
-  me = -1
-  meOther = false
+  ownSlot = -1
+  ownSlotInOtherSet = false
   /** If true, private addresses are omitted. */
-  hidden = false
+  hidePrivate = false
   /** Tag to omit, which is the client's own entry in the other family. 0 omits none. */
   tag = 0
   /** If not null, receives one handle per peer, for `Announcer.peerId`. */
@@ -36,7 +36,7 @@ export class PeerSelector {
    * A random number drawn in advance for the next `write`. Its top bits select the first leaf. 0 if none has
    * been drawn.
    */
-  lot = 0
+  nextRandom = 0
   declare private random: number
   /** The most recent output buffer, and a DataView of it. */
   private out: Uint16Array = new Uint16Array(0)
@@ -63,24 +63,24 @@ export class PeerSelector {
    * and the seeder set at `at + 2`.
    */
   write(f: Family, set: Int32Array, at: number, want: number, out: Uint16Array, o: number): number {
-    const lot = this.lot === 0 ? this.draw() : this.lot
-    this.lot = 0
-    const mine = this.me < 0 ? 0 : 1
-    const inLeechers = this.seeder === this.meOther ? mine : 0
+    const nextRandom = this.nextRandom === 0 ? this.draw() : this.nextRandom
+    this.nextRandom = 0
+    const mine = this.ownSlot < 0 ? 0 : 1
+    const inLeechers = this.seeder === this.ownSlotInOtherSet ? mine : 0
     const ofLeechers = set[at + 1]!
     const ofSeeders = set[at + 3]!
     const l = sizeOf(ofLeechers) - inLeechers
     const s = sizeOf(ofSeeders) - (mine - inLeechers)
     // Round randomly, so that the proportion holds on average.
-    const share = this.seeder ? want : ((want * l) / (l + s || 1) + (lot & 0xff) / 256) | 0
+    const share = this.seeder ? want : ((want * l) / (l + s || 1) + (nextRandom & 0xff) / 256) | 0
     const leechers = Math.min(l, Math.max(share, want - s))
     const seeders = Math.min(s, want - leechers)
     if (out !== this.out) this.setOutput(out)
-    this.bulkCopy = f.stride === 6 && !this.hidden && this.tag === 0 && this.handles === null
+    this.bulkCopy = f.stride === 6 && !this.hidePrivate && this.tag === 0 && this.handles === null
     const starts = this.draw()
     let d = o
-    if (leechers > 0) d = this.window(f, set[at]!, ofLeechers, leechers, lot, starts & 0xffff, d)
-    if (seeders > 0) d = this.window(f, set[at + 2]!, ofSeeders, seeders, lot, starts >>> 16, d)
+    if (leechers > 0) d = this.copyWindow(f, set[at]!, ofLeechers, leechers, nextRandom, starts & 0xffff, d)
+    if (seeders > 0) d = this.copyWindow(f, set[at + 2]!, ofSeeders, seeders, nextRandom, starts >>> 16, d)
     return d
   }
 
@@ -93,41 +93,41 @@ export class PeerSelector {
    * Copies `count` peers of one set. `start` is the position in the first block or leaf, in units of
    * 1/65,536.
    */
-  private window(
+  private copyWindow(
     f: Family,
     root: number,
     word: number,
     count: number,
-    lot: number,
+    nextRandom: number,
     start: number,
     o: number,
   ): number {
-    if (formOf(word) > WHOLE) return this.leaves(f, root, formOf(word) - 32, count, lot, start, o)
+    if (formOf(word) > WHOLE) return this.copyFromLeaves(f, root, formOf(word) - 32, count, nextRandom, start, o)
     const n = Math.min(sizeOf(word), PAGE)
     const from = n <= count ? 0 : Math.imul(start, n) >> 16
-    return this.bulkCopy ? this.run4(f, root, n, from, count, o) : this.run(f, root, n, from, count, o)
+    return this.bulkCopy ? this.copyRun4(f, root, n, from, count, o) : this.copyRun(f, root, n, from, count, o)
   }
 
-  private leaves(
+  private copyFromLeaves(
     f: Family,
     root: number,
     depth: number,
     count: number,
-    lot: number,
+    nextRandom: number,
     start: number,
     o: number,
   ): number {
     const slots = 1 << depth
     const end = o + count * f.keyLength
-    let slot = slotOf(lot, depth)
+    let slot = slotOf(nextRandom, depth)
     let d = o
     for (let leaves = 0, walked = 0, left = count; leaves < MAX_LEAVES && walked < slots; leaves++) {
       const page = f.directory.words[root + slot]!
       const n = Math.min(f.pages.count(page), PAGE)
       const from = leaves === 0 ? Math.imul(start, n) >> 16 : 0
       d = this.bulkCopy
-        ? this.run4(f, page * PAGE, n, from, left, d)
-        : this.run(f, page * PAGE, n, from, left, d)
+        ? this.copyRun4(f, page * PAGE, n, from, left, d)
+        : this.copyRun(f, page * PAGE, n, from, left, d)
       if (d === end) break
       left = (end - d) / f.keyLength
       const span = 1 << Math.max(0, depth - f.pages.depth(page))
@@ -142,10 +142,10 @@ export class PeerSelector {
    * around. The loop moves 8 bytes at a time without inspecting them. If it copied the client itself, that
    * entry is overwritten afterwards.
    */
-  private run4(f: Family, first: number, n: number, start: number, count: number, o: number): number {
+  private copyRun4(f: Family, first: number, n: number, start: number, count: number, o: number): number {
     const { view: units } = f
     const { view: out } = this
-    const me = this.me - first
+    const me = this.ownSlot - first
     const mine = ((me - n) & ~me) >>> 31
     const taken = Math.min(count, n - mine)
     const bytes = Math.imul(n, 12)
@@ -165,7 +165,7 @@ export class PeerSelector {
   }
 
   /** Like `run4`, but for either family and with a check of each peer. */
-  private run(f: Family, first: number, n: number, start: number, count: number, o: number): number {
+  private copyRun(f: Family, first: number, n: number, start: number, count: number, o: number): number {
     const { out } = this
     const u = f.units
     const stride = f.stride
@@ -174,7 +174,7 @@ export class PeerSelector {
     let left = count
     for (let i = 0; i < n && left > 0; i++) {
       const unit = first + (start + i < n ? start + i : start + i - n)
-      if (unit === this.me || this.skipped(f, unit)) continue
+      if (unit === this.ownSlot || this.shouldSkip(f, unit)) continue
       const q = unit * stride
       for (let j = 0; j < keyLength; j++) out[d + j] = u[q + j]!
       d += keyLength
@@ -188,9 +188,9 @@ export class PeerSelector {
    * True for peers that this client must not get: private ones if it is public, and its own entry in the
    * other family.
    */
-  private skipped(f: Family, unit: number): boolean {
+  private shouldSkip(f: Family, unit: number): boolean {
     if (this.tag !== 0 && tagOf(f, unit) === this.tag) return true
-    if (!this.hidden) return false
+    if (!this.hidePrivate) return false
     const u = f.units
     const q = unit * f.stride
     if (f.keyLength === 3) return addressClass4(u[q]! | (u[q + 1]! << 16)) !== PUBLIC

@@ -25,31 +25,31 @@ export type SwarmPeer = {
 
 export class PeersRow extends SwarmRow {
   /** Number of peers that were left out. */
-  more = 0
+  omittedCount = 0
   /** Cumulative numbers of peers read: IPv4 only, IPv4 and IPv6, and all including WebSocket peers. */
   private count4 = 0
   private count6 = 0
   private count = 0
-  private readonly windows = new PeerSelector(1)
-  private readonly found = new Uint16Array(MAX_PEERS * KEY)
+  private readonly selector = new PeerSelector(1)
+  private readonly peerCount = new Uint16Array(MAX_PEERS * KEY)
   private readonly units = new Int32Array(MAX_PEERS)
   private readonly keys = new Uint16Array(MAX_PEERS * KEY)
   /** The first two bytes of each WebSocket peer's ID. The other 18 are its key. */
-  private readonly firsts = new Uint16Array(MAX_PEERS)
+  private readonly idPrefixes = new Uint16Array(MAX_PEERS)
   private readonly seeds = new Uint8Array(MAX_PEERS)
   private readonly details = new Int32Array(MAX_PEERS * DETAIL_WORDS)
 
   constructor(store: Store) {
     super(store)
     // Read as a seeder would, which puts leechers first.
-    this.windows.seeder = true
-    this.windows.handles = this.units
+    this.selector.seeder = true
+    this.selector.handles = this.units
   }
 
   protected override copy(k: number): boolean {
     const { store } = this
     this.count = 0
-    this.more = 0
+    this.omittedCount = 0
     if (!super.copy(k)) return false
     this.take(store.peers4, store.torrents, k + T_LEECHERS)
     this.count4 = this.count
@@ -64,16 +64,16 @@ export class PeersRow extends SwarmRow {
     const leechers = sizeOf(set[at + 1]!)
     const all = leechers + sizeOf(set[at + 3]!)
     const want = Math.min(all, MAX_PEERS - this.count)
-    this.more += all - want
-    this.windows.handle = 0
-    const { found, units } = this
+    this.omittedCount += all - want
+    this.selector.handle = 0
+    const { peerCount, units } = this
     const size = family.keyLength
-    const written = want === 0 ? 0 : this.windows.write(family, set, at, want, found, 0) / size
+    const written = want === 0 ? 0 : this.selector.write(family, set, at, want, peerCount, 0) / size
     for (let i = 0; i < written; i++, this.count++) {
-      for (let j = 0; j < size; j++) this.keys[this.count * KEY + j] = found[i * size + j]!
+      for (let j = 0; j < size; j++) this.keys[this.count * KEY + j] = peerCount[i * size + j]!
       this.seeds[this.count] = i < leechers ? 0 : 1
       const unit = units[i]! & 0x7fffffff
-      if (size === KEY) this.firsts[this.count] = firstBytesOf(family, unit)
+      if (size === KEY) this.idPrefixes[this.count] = firstBytesOf(family, unit)
       const from = unit * DETAIL_WORDS
       if (family.details.length === 0) continue
       for (let j = 0; j < DETAIL_WORDS; j++)
@@ -87,7 +87,7 @@ export class PeersRow extends SwarmRow {
     return Array.from({ length: this.count }, (_, i) => {
       const kind = i < this.count4 ? 'v4' : i < this.count6 ? 'v6' : 'web'
       const key = new Uint8Array(this.keys.buffer.slice(i * KEY * 2, i * KEY * 2 + (kind === 'v4' ? 6 : 18)))
-      const first = this.firsts[i]!
+      const first = this.idPrefixes[i]!
       return {
         kind,
         bytes: kind === 'web' ? Uint8Array.of(first, first >>> 8, ...key) : key,

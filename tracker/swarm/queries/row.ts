@@ -6,7 +6,7 @@ import { READ_WORDS, readWords } from '../table/publications.ts'
 import { lock, type Store } from '../table/store.ts'
 
 /** Maximum number of read attempts on a swarm that keeps changing. */
-const MAX_READ_TRIES = 64
+const MAX_READ_ATTEMPTS = 64
 
 export class SwarmRow {
   readonly hash = new Int32Array(5)
@@ -29,10 +29,10 @@ export class SwarmRow {
   /** Returns the word offset of the torrent with the info_hash at words[at], or -1 if there is none. */
   find(words: Int32Array, at: number): number {
     const { store } = this
-    for (let tries = 0; ; tries++) {
+    for (let attempts = 0; ; attempts++) {
       const before = store.indexSequence
       const k = store.torrent(words, at)
-      if (k >= 0 || tries === MAX_READ_TRIES || ((before & 1) === 0 && store.indexSequence === before))
+      if (k >= 0 || attempts === MAX_READ_ATTEMPTS || ((before & 1) === 0 && store.indexSequence === before))
         return k
     }
   }
@@ -42,7 +42,7 @@ export class SwarmRow {
     const { torrents, buffers } = this.store
     this.busy = false
     if (k < 0 || k + RECORD > torrents.length) return false
-    for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
+    for (let attempts = 0; attempts < MAX_READ_ATTEMPTS; attempts++) {
       if (!buffers.ordered) {
         lock(torrents, k + T_SEQUENCE)
         this.sequence = Atomics.load(torrents, k + T_SEQUENCE) - 1

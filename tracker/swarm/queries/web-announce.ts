@@ -32,11 +32,11 @@ export function webRecord(
 
 export class WebAnnouncer extends Announcer {
   /** Number of peers in the last result. */
-  found = 0
+  peerCount = 0
   /** Their peer_ids, 20 bytes each. */
   readonly peerIds = new Uint8Array(MAX_OFFER_PEERS * 20)
   /** For each peer, the bit mask of the replicas that own a socket of it (tracker/swarm/peers/socket-owners.ts). */
-  readonly homes = new Uint16Array(MAX_OFFER_PEERS)
+  readonly owners = new Uint16Array(MAX_OFFER_PEERS)
   private readonly handles = new Int32Array(MAX_OFFER_PEERS)
   private readonly keys = new Uint16Array(MAX_OFFER_PEERS * 9)
   private readonly keyBytes = new Uint8Array(this.keys.buffer)
@@ -49,47 +49,47 @@ export class WebAnnouncer extends Announcer {
   }
 
   /** This replica's owner bit, or 0 if it has none. */
-  get home(): number {
+  get ownerBit(): number {
     return socketOwnerBit(this.store, this.self.id, this.self.incarnation)
   }
 
   /** `announce` for WebSocket peers. Returns NONE, CHANGE, DENIED or BUSY. */
-  ask(words: Int32Array, want: number): number {
+  announce(words: Int32Array, want: number): number {
     return this.announce(words, 0, Math.min(want, MAX_OFFER_PEERS), 0, this.keys, 0, this.handles)
   }
 
   /** `answer` for WebSocket peers. */
-  tell(words: Int32Array, at: number, want: number): boolean {
-    this.found = 0
-    return this.answer(words, at, Math.min(want, MAX_OFFER_PEERS), 0, this.keys, 0, this.handles)
+  buildResponse(words: Int32Array, at: number, want: number): boolean {
+    this.peerCount = 0
+    return this.buildResponse(words, at, Math.min(want, MAX_OFFER_PEERS), 0, this.keys, 0, this.handles)
   }
 
   /**
    * Returns the refresh word for this record's peer if it was last refreshed at least `afterMs` ago, and 0 if
    * no refresh is due. Returns null if the table does not have the peer in this state at this replica.
    */
-  touchOf(words: Int32Array, afterMs: number): number | null {
+  refreshWordOf(words: Int32Array, afterMs: number): number | null {
     const k = this.store.torrent(words, WORD_HASH)
     if (k < 0) return null
     this.locate(k, words, 0)
     const family = this.store.peers6
-    const unit = this.me
-    if (unit < 0 || this.meOther || (ownersOf(family, unit) & this.home) === 0) return null
+    const unit = this.ownSlot
+    if (unit < 0 || this.ownSlotInOtherSet || (ownersOf(family, unit) & this.ownerBit) === 0) return null
     const age = (this.control[C_BUCKET]! - family.units[unit * family.stride + family.keyLength]!) & 0xffff
     return age * BUCKET_MS < afterMs ? 0 : refreshWordOf(family, unit)
   }
 
   /** Returns the owner bits of this record's peer, or 0 if it is not stored. */
-  whereIs(words: Int32Array): number {
+  ownersOf(words: Int32Array): number {
     const k = this.store.torrent(words, WORD_HASH)
     if (k < 0) return 0
     this.locate(k, words, 0)
-    return this.me < 0 ? 0 : ownersOf(this.store.peers6, this.me)
+    return this.ownSlot < 0 ? 0 : ownersOf(this.store.peers6, this.ownSlot)
   }
 
   protected override locate(k: number, words: Int32Array, at: number): void {
-    this.me = -1
-    this.meOther = false
+    this.ownSlot = -1
+    this.ownSlotInOtherSet = false
     const e = this.store.extension(k)
     if (e < 0) return
     const { peers6, extensions } = this.store
@@ -99,19 +99,19 @@ export class WebAnnouncer extends Announcer {
       peers6.key[2 * i + 1] = words[at + 1 + i]! >>> 16
     }
     peers6.key[8] = words[at]! >>> 16
-    this.me = peers6.find(extensions, webSetAt(e, seeder))
-    if (this.me < 0) {
-      this.me = peers6.find(extensions, webSetAt(e, !seeder))
-      this.meOther = this.me >= 0
+    this.ownSlot = peers6.find(extensions, webSetAt(e, seeder))
+    if (this.ownSlot < 0) {
+      this.ownSlot = peers6.find(extensions, webSetAt(e, !seeder))
+      this.ownSlotInOtherSet = this.ownSlot >= 0
     }
-    if (!isOtherPeer(peers6, this.me, words, at)) return
-    this.me = -1
-    this.meOther = false
+    if (!isOtherPeer(peers6, this.ownSlot, words, at)) return
+    this.ownSlot = -1
+    this.ownSlotInOtherSet = false
   }
 
-  protected override decide(k: number, words: Int32Array, at: number, want: number): number {
+  protected override classify(k: number, words: Int32Array, at: number, want: number): number {
     this.locate(k, words, at)
-    if (this.me < 0 || this.meOther || (ownersOf(this.store.peers6, this.me) & this.home) === 0) return CHANGE
+    if (this.ownSlot < 0 || this.ownSlotInOtherSet || (ownersOf(this.store.peers6, this.ownSlot) & this.ownerBit) === 0) return CHANGE
     this.fill(k, words, at, want)
     return NONE
   }
@@ -119,29 +119,29 @@ export class WebAnnouncer extends Announcer {
   /** Selects the peers. A seeder gets only leechers. */
   protected override fill(k: number, words: Int32Array, at: number, want: number): void {
     this.counts(k)
-    this.found = 0
+    this.peerCount = 0
     const e = this.store.extension(k)
     if (want <= 0 || e < 0 || (words[at]! & KIND_MASK) === LEAVE) return
     const { peers6, extensions } = this.store
-    const w = this.windows
+    const w = this.selector
     w.seeder = (words[at]! & SEEDER) !== 0
-    w.hidden = false
+    w.hidePrivate = false
     w.tag = 0
-    w.me = this.me
-    w.meOther = this.meOther
+    w.ownSlot = this.ownSlot
+    w.ownSlotInOtherSet = this.ownSlotInOtherSet
     w.handle = 0
     const leechers = sizeOf(extensions[e + E_WEB_LEECHERS + 1]!)
     const limit = w.seeder ? Math.min(want, leechers) : want
     if (limit === 0) return
     const end = w.write(peers6, extensions, e + E_WEB_LEECHERS, limit, this.keys, 0)
-    this.found = Math.floor(end / 9)
-    for (let i = 0; i < this.found; i++) {
+    this.peerCount = Math.floor(end / 9)
+    for (let i = 0; i < this.peerCount; i++) {
       const unit = this.handles[i]! & 0x7fffffff
       const first = firstBytesOf(peers6, unit)
       this.peerIds[i * 20] = first
       this.peerIds[i * 20 + 1] = first >>> 8
       this.peerIds.set(this.keyBytes.subarray(i * 18, i * 18 + 18), i * 20 + 2)
-      this.homes[i] = ownersOf(peers6, unit)
+      this.owners[i] = ownersOf(peers6, unit)
     }
   }
 }

@@ -7,7 +7,7 @@ import { BUCKET_MS, E_LEECHERS, E_SEEDERS, T_LEECHERS, T_SEEDERS } from '../tabl
 import { torrentsOf } from './restore-chunks.ts'
 import type { Store } from '../table/store.ts'
 
-export type Difference = {
+export type RestoreDifference = {
   /**
    * Numbers of peers that would be lost (`forgotten`), added (`fresh`) and kept. Each address counts
    * separately.
@@ -17,9 +17,9 @@ export type Difference = {
   readonly kept: number
   /** Number of torrents that would lose peers. `first` describes the first few of them. */
   readonly torrents: number
-  readonly first: readonly Loss[]
+  readonly first: readonly LostPeers[]
 }
-type Loss = {
+type LostPeers = {
   readonly infoHash: string
   readonly peers: number
   /** Addresses and ports of the first few lost peers. */
@@ -33,12 +33,12 @@ const MAX_LISTED_PEERS = 10
  * Compares the current table with its replacement. `now` may lack its hash key, but `next` needs it.
  * `maxTorrents` is the number of torrents to list.
  */
-export function differenceOf(now: Store, next: Store, maxTorrents: number): Difference {
-  const first: Loss[] = []
+export function differenceOf(now: Store, next: Store, maxTorrents: number): RestoreDifference {
+  const first: LostPeers[] = []
   let forgotten = 0
   let kept = 0
   let torrents = 0
-  const lifeBuckets = Math.ceil((2 * now.settings.intervalMaxSeconds * 1000) / BUCKET_MS)
+  const lifetimeBuckets = Math.ceil((2 * now.settings.intervalMaxSeconds * 1000) / BUCKET_MS)
   for (const k of torrentsOf(now)) {
     const k2 = next.torrent(now.torrents, k)
     let gone = 0
@@ -56,7 +56,7 @@ export function differenceOf(now: Store, next: Store, maxTorrents: number): Diff
   for (const k of torrentsOf(next))
     eachPeer(next, k, (family, unit) => {
       const stamp = family.units[unit * family.stride + family.keyLength]!
-      if (((next.bucket - stamp) & 0xffff) <= lifeBuckets) alive++
+      if (((next.bucket - stamp) & 0xffff) <= lifetimeBuckets) alive++
     })
   return { forgotten, fresh: Math.max(0, alive - kept), kept, torrents, first }
 }

@@ -45,14 +45,14 @@ function rehashSwarm(table: Table, k: number): void {
   const big4 = big(torrents, k + T_LEECHERS) || big(torrents, k + T_SEEDERS)
   const big6 = e >= 0 && (big(extensions, e + E_LEECHERS) || big(extensions, e + E_SEEDERS))
   if (!big4 && !big6 && !tagged) return
-  table.enter(k)
-  let lost = peers4.relay(torrents, k + T_LEECHERS) + peers4.relay(torrents, k + T_SEEDERS)
-  if (e >= 0) lost += peers6.relay(extensions, e + E_LEECHERS) + peers6.relay(extensions, e + E_SEEDERS)
+  table.beginWrite(k)
+  let lost = peers4.rehash(torrents, k + T_LEECHERS) + peers4.rehash(torrents, k + T_SEEDERS)
+  if (e >= 0) lost += peers6.rehash(extensions, e + E_LEECHERS) + peers6.rehash(extensions, e + E_SEEDERS)
   if (tagged) indexTags(store, k)
   // Peers can be lost under the new hash only if the table has no free page.
   if (lost > 0) {
     store.count('expired', lost)
     countPairs(store, k)
   }
-  table.leaveSection(k)
+  table.endWrite(k)
 }

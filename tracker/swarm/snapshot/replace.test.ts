@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { accessEntries, DENY } from '../table/access.ts'
-import { Apply } from '../machine/apply.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER } from '../table/change.ts'
 import {
   accessEntry,
@@ -38,7 +38,7 @@ class Member {
 
   constructor(limits: Limits) {
     this.store = new Store(allocate(limits, true))
-    const events = { part: () => {}, batch: () => {} }
+    const events = { onPart: () => {}, onBatch: () => {} }
     this.machine = new SwarmMachine(
       this.store,
       events,
@@ -97,7 +97,7 @@ class World {
   /**
    * Applies random changes: joins in both address families, colliding tags, moves, completions and leaves.
    */
-  live(changes: number, swarms: number, detailed = false): void {
+  applyRandomChanges(changes: number, swarms: number, detailed = false): void {
     const { random } = this
     for (let done = 0; done < changes; done += 500) {
       const words = new Int32Array(WORDS * 500)
@@ -144,7 +144,7 @@ class World {
   }
 
   /** Asserts that all members have identical tables. */
-  agree(): void {
+  assertTablesEqual(): void {
     const [first, ...others] = this.members.map(({ store }) => digest(store))
     for (const other of others) assert.equal(other, first)
   }
@@ -160,26 +160,26 @@ for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: DETAILED 
     for (let seed = 1; seed <= 2; seed++) {
       const from = new World(seed, limits, 1)
       const to = new World(seed + 100, limits)
-      from.live(6000, 40, limits.details)
+      from.applyRandomChanges(6000, 40, limits.details)
       from.publish(3, 'three')
       from.publish(300, 'the swarm is empty')
       to.publish(3, 'other')
-      to.live(seed * 1000, 60, limits.details)
+      to.applyRandomChanges(seed * 1000, 60, limits.details)
       to.pass(20)
       const wanted = [...restoreChunksOf(from.store)]
       const reader = new RestoreChunkValidator()
-      for (const restoreChunk of wanted) assert.equal(reader.fault(restoreChunk), null)
+      for (const restoreChunk of wanted) assert.equal(reader.validate(restoreChunk), null)
       assert.equal(reader.peers, from.store.peerCount)
-      const before = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.level }
+      const before = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.clusterVersion }
       to.restore(wanted)
-      to.agree()
+      to.assertTablesEqual()
       assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(wanted))
       assert.deepEqual(countsOf(to.store), countsOf(from.store))
-      const after = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.level }
+      const after = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.clusterVersion }
       assert.deepEqual(after, before)
       // The restored table accepts further changes and can be emptied.
-      to.live(2000, 50, limits.details)
-      to.agree()
+      to.applyRandomChanges(2000, 50, limits.details)
+      to.assertTablesEqual()
       to.restore([])
       assert.deepEqual([to.store.torrentCount, to.store.peerCount], [0, 0])
     }
@@ -187,39 +187,39 @@ for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: DETAILED 
 
 test('a member started from a snapshot taken during a restore converges and can pass the snapshot on', async () => {
   const from = new World(3, LIMITS, 1)
-  from.live(30_000, 300)
+  from.applyRandomChanges(30_000, 300)
   const restoreChunks = [...restoreChunksOf(from.store)]
   assert.ok(restoreChunks.length > 2)
   const to = new World(4, LIMITS, 1)
-  to.live(1000, 10)
+  to.applyRandomChanges(1000, 10)
   to.stage(restoreChunks.slice(0, 2))
   let last = to.members[0]!
   for (let generation = 0; generation < 2; generation++) {
     const joiner = new Member(LIMITS)
     const chunks = last.machine.snapshot().chunks()
     // Later writes must not appear in the snapshot.
-    if (generation === 0) to.live(500, 10)
+    if (generation === 0) to.applyRandomChanges(500, 10)
     await joiner.machine.restore(chunks)
     if (generation === 1) {
       to.members.push(joiner)
-      assert.equal(joiner.machine.keeps, Number.POSITIVE_INFINITY)
+      assert.equal(joiner.machine.oldestNeededIndex, Number.POSITIVE_INFINITY)
     }
     last = generation === 0 ? to.members[0]! : joiner
   }
   to.stage(restoreChunks.slice(2), 2)
-  assert.ok(to.members[0]!.machine.keeps < 10)
+  assert.ok(to.members[0]!.machine.oldestNeededIndex < 10)
   to.take(replaceEntry(RESTORE, restoreChunks.length, false))
-  to.agree()
+  to.assertTablesEqual()
   assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(restoreChunks))
-  assert.equal(to.members[0]!.machine.keeps, Number.POSITIVE_INFINITY)
+  assert.equal(to.members[0]!.machine.oldestNeededIndex, Number.POSITIVE_INFINITY)
 })
 
 test('ignores a restore that is incomplete, has another ID, has expired or requires an empty table', () => {
   const from = new World(5, LIMITS, 1)
-  from.live(30_000, 300)
+  from.applyRandomChanges(30_000, 300)
   const restoreChunks = [...restoreChunksOf(from.store)]
   const to = new World(6)
-  to.live(1000, 10)
+  to.applyRandomChanges(1000, 10)
   const before = wordsOf(restoreChunksOf(to.store))
   const same = (): void => assert.deepEqual(wordsOf(restoreChunksOf(to.store)), before)
   to.take(restoreChunkEntry(RESTORE, 0, restoreChunks[0]!))
@@ -232,26 +232,26 @@ test('ignores a restore that is incomplete, has another ID, has expired or requi
   to.restore(restoreChunks, true)
   same()
   to.stage(restoreChunks)
-  assert.ok(to.members[0]!.machine.keeps < Number.POSITIVE_INFINITY)
+  assert.ok(to.members[0]!.machine.oldestNeededIndex < Number.POSITIVE_INFINITY)
   to.pass(5)
-  assert.equal(to.members[0]!.machine.keeps, Number.POSITIVE_INFINITY)
+  assert.equal(to.members[0]!.machine.oldestNeededIndex, Number.POSITIVE_INFINITY)
   to.take(replaceEntry(RESTORE, restoreChunks.length, false))
   assert.equal(to.store.torrentCount, before.length === 0 ? 0 : torrentsOf(to.store).length)
   assert.equal(to.store.counter('restores'), 0)
-  to.agree()
+  to.assertTablesEqual()
 })
 
 test('skips peers that have expired under the local settings and torrents that the access lists deny', () => {
   const from = new World(8, LIMITS, 1)
-  from.live(1000, 5)
+  from.applyRandomChanges(1000, 5)
   from.pass(90)
-  from.live(500, 5)
+  from.applyRandomChanges(500, 5)
   const to = new World(9)
   const denied = new Uint8Array(new Int32Array(5).fill(2).buffer)
   to.take(accessEntry(DENY, 'replace', 1, denied))
   to.take(settingsEntry({ intervalSeconds: 300, intervalMaxSeconds: 600 }))
   to.restore([...restoreChunksOf(from.store)])
-  to.agree()
+  to.assertTablesEqual()
   assert.ok(to.store.peerCount > 0 && to.store.peerCount < from.store.peerCount)
   assert.equal(to.store.torrent(new Int32Array(5).fill(2), 0), -1)
   assert.equal(accessEntries(to.store, DENY).length, 1)
@@ -265,17 +265,17 @@ test('restores a nearly full table into a nearly full table', () => {
   const tight = { ...LIMITS, pages4: 200 }
   const from = new World(10, tight, 1)
   const to = new World(11, tight)
-  from.live(12_000, 2)
-  to.live(12_000, 900)
+  from.applyRandomChanges(12_000, 2)
+  to.applyRandomChanges(12_000, 900)
   const restoreChunks = [...restoreChunksOf(from.store)]
   to.restore(restoreChunks)
-  to.agree()
+  to.assertTablesEqual()
   assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(restoreChunks))
 })
 
 test('the validator never throws on corrupted chunks, and the chunks that it accepts can be applied', () => {
   const from = new World(12, LIMITS, 1)
-  from.live(2000, 30)
+  from.applyRandomChanges(2000, 30)
   from.publish(3, 'three')
   const [restoreChunk] = [...restoreChunksOf(from.store)]
   const { random } = from
@@ -289,11 +289,11 @@ test('the validator never throws on corrupted chunks, and the chunks that it acc
       altered[random.below(random.chance(0.5) ? 40 : altered.length) % altered.length] = random.pick([
         ...[0, 1, -1, 2 ** 31 - 1, random.word()],
       ])
-    const fault = new RestoreChunkValidator().fault(altered)
-    if (fault !== null) errors++
+    const error = new RestoreChunkValidator().validate(altered)
+    if (error !== null) errors++
     // Apply a sample of the accepted chunks.
-    if (fault !== null || i % 50 !== 0) continue
-    const to = new Apply(new Store(allocate(LIMITS, true)), { part: () => {}, batch: () => {} })
+    if (error !== null || i % 50 !== 0) continue
+    const to = new EntryApplier(new Store(allocate(LIMITS, true)), { onPart: () => {}, onBatch: () => {} })
     to.apply(restoreChunkEntry(RESTORE, 0, altered), 1)
     to.apply(replaceEntry(RESTORE, 1, false), 2)
   }

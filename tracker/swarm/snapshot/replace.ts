@@ -6,7 +6,7 @@
 import { allowed } from '../table/access.ts'
 import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
 import { DETAIL_WORDS } from '../table/change.ts'
-import { lifeBucketsOf } from '../peers/expiry.ts'
+import { lifetimeBucketsOf } from '../peers/expiry.ts'
 import type { Family } from '../table/family.ts'
 import {
   C_BUCKET,
@@ -31,7 +31,7 @@ import { rebuildTagState } from '../peers/dual-stack.ts'
 import { hasWeb } from '../peers/web-peers.ts'
 
 /** First cluster version that supports restoring into a running cluster. */
-export const REPLACED_FROM = 3
+export const RESTORE_MIN_VERSION = 3
 /**
  * A restore runs in a single pass if old and new peers together fill at most this fraction of the capacity.
  */
@@ -50,7 +50,7 @@ const IPV6_SETS = 4
 export function replaceSwarms(table: Table, chunks: () => Iterable<Int32Array>): void {
   const plan = new RestorePlan(table)
   for (const chunk of chunks()) eachRecord(chunk, (at) => plan.add(chunk, at))
-  plan.dropOthers()
+  plan.dropUnrestored()
   // If space is short, restore the swarms that shrink first, to make room for those that grow.
   for (const growing of plan.fits ? [null] : [false, true]) {
     const builder = new SwarmBuilder(table)
@@ -103,7 +103,7 @@ class RestorePlan {
     if (this.last >= 0) this.known[this.last]! += chunk[at + 8]! + chunk[at + 9]!
   }
 
-  dropOthers(): void {
+  dropUnrestored(): void {
     const { torrents } = this.table.store
     for (let number = 0; number < this.known.length; number++)
       if (this.known[number] === 0 && torrents[number * RECORD + T_STATE] === 1)
@@ -140,7 +140,7 @@ class RestorePlan {
 class SwarmBuilder {
   private readonly table: Table
   private readonly sets = new Int32Array(SETS)
-  private readonly lifeBuckets: number
+  private readonly lifetimeBuckets: number
   /** Record offset of the torrent being built, or -1. */
   private k = -1
   /** The header and publication of the torrent's first record. */
@@ -149,7 +149,7 @@ class SwarmBuilder {
 
   constructor(table: Table) {
     this.table = table
-    this.lifeBuckets = lifeBucketsOf(table.store)
+    this.lifetimeBuckets = lifetimeBucketsOf(table.store)
   }
 
   /** Starts a torrent. Returns false if the torrent table is full. */
@@ -187,7 +187,7 @@ class SwarmBuilder {
     const { store } = this.table
     const stateWord = chunk[o + words]!
     const age = stateWord & AGE
-    if (age > this.lifeBuckets) return
+    if (age > this.lifetimeBuckets) return
     for (let i = 0; i < words; i++) {
       family.key[2 * i] = chunk[o + i]!
       family.key[2 * i + 1] = chunk[o + i]! >>> 16
@@ -213,27 +213,27 @@ class SwarmBuilder {
 
   /** Swaps the new swarm in. */
   finish(): void {
-    const { k, table, sets, chunk: sheet } = this
+    const { k, table, sets, chunk } = this
     if (k < 0) return
     this.k = -1
     const { store } = table
     const { torrents, peers4, peers6 } = store
     const old = new Int32Array(SETS)
-    table.enter(k)
+    table.beginWrite(k)
     old.set(torrents.subarray(k + T_LEECHERS, k + T_LEECHERS + IPV6_SETS))
     torrents.set(sets.subarray(0, IPV6_SETS), k + T_LEECHERS)
     this.extend(k, old)
-    torrents[k + T_COMPLETED] = sheet[6]!
+    torrents[k + T_COMPLETED] = chunk[6]!
     torrents[k + T_FLAGS] = this.flags
     // WebSocket peers are kept, because they are connected to this cluster.
     const e = store.extension(k)
     const empty = sets.every((word) => word === 0) && (e < 0 || !hasWeb(store, e))
     // If all its peers have expired under this cluster's settings, the swarm counts as empty from now on.
-    const since = store.control[C_BUCKET]! - Math.max(0, sheet[7]! - 1)
+    const since = store.control[C_BUCKET]! - Math.max(0, chunk[7]! - 1)
     torrents[k + T_EMPTY_SINCE] = empty ? (since & 0xffff) | 0x10000 : 0
     this.publish(k)
     rebuildTagState(store, k)
-    table.leaveSection(k)
+    table.endWrite(k)
     for (let at = 0; at < SETS; at += 2) (at < IPV6_SETS ? peers4 : peers6).clear(old, at)
     sets.fill(0)
     table.dropIfUnused(k)
@@ -259,12 +259,12 @@ class SwarmBuilder {
   }
 
   private publish(k: number): void {
-    const { chunk: sheet } = this
+    const { chunk } = this
     const { store } = this.table
-    if (sheet[10] === 0) freePublication(store, k)
-    else if (writePublication(store, k, sheet, HEAD)) {
+    if (chunk[10] === 0) freePublication(store, k)
+    else if (writePublication(store, k, chunk, HEAD)) {
       const at = (store.torrents[k + T_PUBLICATION]! - 1) * RECORD
-      store.publications[at + 6] = Math.max(0, store.publications[at + 6]! - sheet[11]!)
+      store.publications[at + 6] = Math.max(0, store.publications[at + 6]! - chunk[11]!)
     } else {
       freePublication(store, k)
       store.count('publications_refused_full')

@@ -120,14 +120,14 @@ class RestoreChunkWriter {
   }
 
   private head(k: number, more: number, words: number, ageSeconds: number): number {
-    const { chunk: sheet, at, store } = this
+    const { chunk, at, store } = this
     const since = store.torrents[k + T_EMPTY_SINCE]!
-    sheet[at] = more | (this.detailed ? DETAILED : 0)
-    sheet.set(store.torrents.subarray(k, k + 5), at + 1)
-    sheet[at + 6] = store.torrents[k + T_COMPLETED]!
-    sheet[at + 7] = since === 0 ? 0 : ((store.control[C_BUCKET]! - since) & 0xffff) + 1
-    sheet[at + 10] = words
-    sheet[at + 11] = ageSeconds
+    chunk[at] = more | (this.detailed ? DETAILED : 0)
+    chunk.set(store.torrents.subarray(k, k + 5), at + 1)
+    chunk[at + 6] = store.torrents[k + T_COMPLETED]!
+    chunk[at + 7] = since === 0 ? 0 : ((store.control[C_BUCKET]! - since) & 0xffff) + 1
+    chunk[at + 10] = words
+    chunk[at + 11] = ageSeconds
     this.at += HEAD
     return at
   }
@@ -156,7 +156,7 @@ class RestoreChunkWriter {
 
   /** Writes as many peers as fit into the current chunk and returns their number. */
   private peers(family: Family, found: readonly number[], from: number): number {
-    const { chunk: sheet, detailed } = this
+    const { chunk, detailed } = this
     const { units, stride, keyLength, details } = family
     const now = this.store.control[C_BUCKET]!
     const words = peerWords(keyLength > 3, detailed)
@@ -164,12 +164,12 @@ class RestoreChunkWriter {
     for (let i = from; i < from + count; i++) {
       const unit = found[i]! >>> 1
       const q = unit * stride
-      for (let j = 0; j < keyLength - 1; j += 2) sheet[this.at++] = units[q + j]! | (units[q + j + 1]! << 16)
+      for (let j = 0; j < keyLength - 1; j += 2) chunk[this.at++] = units[q + j]! | (units[q + j + 1]! << 16)
       const age = (now - units[q + keyLength]!) & 0xffff
-      sheet[this.at++] = (units[q + keyLength - 1]! << 16) | ((found[i]! & 1) * SEEDS) | age
-      sheet[this.at++] = tagOf(family, unit)
+      chunk[this.at++] = (units[q + keyLength - 1]! << 16) | ((found[i]! & 1) * SEEDS) | age
+      chunk[this.at++] = tagOf(family, unit)
       if (!detailed) continue
-      sheet.set(details.subarray(unit * DETAIL_WORDS, (unit + 1) * DETAIL_WORDS), this.at)
+      chunk.set(details.subarray(unit * DETAIL_WORDS, (unit + 1) * DETAIL_WORDS), this.at)
       this.at += DETAIL_WORDS
     }
     return count
@@ -202,12 +202,12 @@ export class RestoreChunkValidator {
    * Validates the next chunk. Returns an error message, or null if it is valid. After an error the validator
    * must not be used any more.
    */
-  fault(chunk: Int32Array): string | null {
+  validate(chunk: Int32Array): string | null {
     if (chunk.length === 0 || chunk.length > MAX_CHUNK_WORDS) return `a restore chunk must have 1 to ${MAX_CHUNK_WORDS} words, got ${chunk.length}`
     for (let at = 0; at < chunk.length; ) {
       if (at + HEAD > chunk.length) return 'a torrent record is truncated'
-      const fault = this.head(chunk, at)
-      if (fault !== null) return fault
+      const error = this.head(chunk, at)
+      if (error !== null) return error
       const end = at + recordWords(chunk, at)
       if (!(end <= chunk.length)) return 'a torrent record extends beyond its restore chunk'
       const detailed = (chunk[at]! & DETAILED) !== 0

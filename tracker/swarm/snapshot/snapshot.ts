@@ -25,7 +25,7 @@ import {
   NETWORK_WORDS,
   RECORD,
 } from '../table/layout.ts'
-import { LevelUnknown, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
+import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { BUFFER_NAMES, type Store } from '../table/store.ts'
 import { outgrownIndex } from '../peers/torrent-index.ts'
 
@@ -270,7 +270,7 @@ export class Restorer {
   /** Completes the restore. Throws if the last chunk is missing or the cluster version is unsupported. */
   finish(): void {
     if (!this.done) throw new SnapshotDamaged(`the snapshot is truncated after ${this.count} chunks`)
-    if (this.store.level > MAX_CLUSTER_VERSION) throw new LevelUnknown(this.store.level)
+    if (this.store.clusterVersion > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(this.store.clusterVersion)
     this.store.hashing.refresh()
   }
 }

@@ -52,7 +52,7 @@ export class Staging {
     this.staged = []
   }
 
-  passed(nowMs: number): void {
+  expire(nowMs: number): void {
     if (this.staged.length > 0 && nowMs - this.atMs > RESTORE_TIMEOUT_MS) this.clear()
   }
 
@@ -60,7 +60,7 @@ export class Staging {
    * Drops the in-memory copies. Applied entries reach the disk before the next one is applied, so they can be
    * read from the log.
    */
-  settled(): void {
+  dropMemoryCopies(): void {
     for (let i = this.staged.length - 1; i >= 0; i--) {
       const item = this.staged[i]!
       if (item.words === null || item.index === 0) return
@@ -69,7 +69,7 @@ export class Staging {
   }
 
   /** The first log index that is still needed, or Infinity if there is none. */
-  get keeps(): number {
+  get oldestNeededIndex(): number {
     return this.staged.find(({ index }) => index > 0)?.index ?? Number.POSITIVE_INFINITY
   }
 

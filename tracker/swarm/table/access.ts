@@ -175,5 +175,5 @@ function find(store: Store, words: Int32Array, at: number): number {
 }
 
 function copyOnWrite(store: Store, from: number, count: number): void {
-  if (store.cow.active) store.cow.before(bufferNumber('access'), from * 4, (from + count) * 4)
+  if (store.cow.active) store.cow.beforeWrite(bufferNumber('access'), from * 4, (from + count) * 4)
 }

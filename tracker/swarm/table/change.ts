@@ -29,7 +29,7 @@ export const LEAVE = 2
  * Removes all WebSocket peers of the member that proposed the batch. Only word 0 is used. Requires cluster
  * version 3.
  */
-export const AWAY = 3
+export const CLOSE_ALL_SOCKETS = 3
 
 export const KIND_MASK = 7
 /** SEEDER and the following constants are bit flags of word 0. */

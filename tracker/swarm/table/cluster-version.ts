@@ -14,8 +14,8 @@
 export const MAX_CLUSTER_VERSION = 4
 
 /** The log or a snapshot needs a cluster version that this release does not support. */
-export class LevelUnknown extends Error {
-  override readonly name = 'LevelUnknown'
+export class ClusterVersionUnsupported extends Error {
+  override readonly name = 'ClusterVersionUnsupported'
   constructor(level: number) {
     super(
       `the cluster version is ${level}, but this release supports cluster versions up to ${MAX_CLUSTER_VERSION}: ` +

@@ -30,7 +30,7 @@ export class CopyOnWrite {
   }
 
   /** Call before modifying bytes `from` to `to` (exclusive) of a buffer. */
-  before(buffer: number, from: number, to: number): void {
+  beforeWrite(buffer: number, from: number, to: number): void {
     const done = this.done[buffer]!
     for (let block = Math.floor(from / BLOCK); block * BLOCK < to; block++) {
       if (done[block] === 1) continue

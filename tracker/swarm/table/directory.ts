@@ -26,7 +26,7 @@ export class Directory {
   }
 
   /** Allocates 2^bits uninitialized words and returns their offset, or -1 if the array is full. */
-  take(bits: number): number {
+  allocate(bits: number): number {
     const head = C_DIRECTORY_FREE + bits
     const free = this.control[head]! - 1
     if (free >= 0) {
@@ -47,6 +47,6 @@ export class Directory {
   }
 
   guard(offset: number, count: number): void {
-    if (this.cow.active) this.cow.before(this.buffer, offset * 4, (offset + count) * 4)
+    if (this.cow.active) this.cow.beforeWrite(this.buffer, offset * 4, (offset + count) * 4)
   }
 }

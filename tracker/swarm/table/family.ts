@@ -20,7 +20,7 @@ const { C_FAMILIES, DETAIL_BYTES, F_UNITS, FAMILY_WORDS, PAGE } = layout
 const SIZE_MASK = (1 << 26) - 1
 const MAX_DEPTH = 24
 /** Two leaves are merged, or a directory becomes a block again, when at most this many units remain. */
-const JOIN_AT = 32
+const MERGE_THRESHOLD = 32
 
 export const sizeOf = (word: number): number => word & SIZE_MASK
 export const formOf = (word: number): number => word >>> 26
@@ -94,11 +94,11 @@ export class Family {
 
   /** Returns the hash of `key`. */
   hashKey(): number {
-    return this.hashing.halves(this.key, 0, this.hashLength)
+    return this.hashing.hashUint16s(this.key, 0, this.hashLength)
   }
 
   hashOf(unit: number): number {
-    return this.hashing.halves(this.units, unit * this.stride, this.hashLength)
+    return this.hashing.hashUint16s(this.units, unit * this.stride, this.hashLength)
   }
 
   /**
@@ -223,8 +223,8 @@ export class Family {
     this.move(page * PAGE + count, unit, 1)
     this.pages.setLeaf(page, count, this.pages.depth(page))
     set[at + 1] = (word & ~SIZE_MASK) | size
-    if (size <= JOIN_AT) this.collapse(set, at)
-    else this.joinLeaf(set, at, hash)
+    if (size <= MERGE_THRESHOLD) this.collapse(set, at)
+    else this.mergeLeaf(set, at, hash)
   }
 
   /** Frees all memory of a set. */
@@ -244,7 +244,7 @@ export class Family {
    * Rebuilds a set after the hash function has changed. Its two words are updated last, so concurrent readers
    * always see the right size. Returns the number of units that did not fit.
    */
-  relay(set: Int32Array, at: number): number {
+  rehash(set: Int32Array, at: number): number {
     const size = sizeOf(set[at + 1]!)
     if (formOf(set[at + 1]!) <= WHOLE) return 0
     const { units, details, stride } = this
@@ -307,9 +307,9 @@ export class Family {
 
   guard(unit: number, count: number): void {
     if (!this.cow.active) return
-    this.cow.before(this.unitBuffer, unit * this.stride * 2, (unit + count) * this.stride * 2)
+    this.cow.beforeWrite(this.unitBuffer, unit * this.stride * 2, (unit + count) * this.stride * 2)
     if (this.details.length > 0)
-      this.cow.before(this.detailBuffer, unit * DETAIL_BYTES, (unit + count) * DETAIL_BYTES)
+      this.cow.beforeWrite(this.detailBuffer, unit * DETAIL_BYTES, (unit + count) * DETAIL_BYTES)
   }
 
   private move(from: number, to: number, count: number): void {
@@ -323,7 +323,7 @@ export class Family {
     const form = formOf(set[at + 1]!)
     const size = sizeOf(set[at + 1]!)
     if (form === WHOLE) return this.toDirectory(set, at)
-    const unit = this.pages.take(form + 1)
+    const unit = this.pages.allocate(form + 1)
     if (unit < 0) return false
     this.move(set[at]!, unit, size)
     if (form > 0) this.pages.free(set[at]!, form)
@@ -342,7 +342,7 @@ export class Family {
       return
     }
     if (form < 3 || size > CAP_OF[form - 2]!) return
-    const unit = this.pages.take(form - 1)
+    const unit = this.pages.allocate(form - 1)
     if (unit < 0) return
     this.move(set[at]!, unit, size)
     this.pages.free(set[at]!, form)
@@ -352,9 +352,9 @@ export class Family {
 
   /** Turns a full block of 64 units into the only leaf of a new directory. `insertLeaf` then splits it. */
   private toDirectory(set: Int32Array, at: number): boolean {
-    const offset = this.directory.take(0)
+    const offset = this.directory.allocate(0)
     if (offset < 0) return false
-    const page = this.pages.takeLeaf(0)
+    const page = this.pages.allocateLeaf(0)
     if (page < 0) {
       this.directory.free(offset, 0)
       return false
@@ -389,7 +389,7 @@ export class Family {
     const form = formOf(set[at + 1]!)
     const depth = form - 32
     if (depth >= MAX_DEPTH) return false
-    const offset = this.directory.take(depth + 1)
+    const offset = this.directory.allocate(depth + 1)
     if (offset < 0) return false
     const d = this.directory.words
     const from = set[at]!
@@ -408,7 +408,7 @@ export class Family {
   private split(set: Int32Array, at: number, page: number, hash: number): boolean {
     const depth = formOf(set[at + 1]!) - 32
     const local = this.pages.depth(page)
-    const sibling = this.pages.takeLeaf(local + 1)
+    const sibling = this.pages.allocateLeaf(local + 1)
     if (sibling < 0) return false
     let stay = 0
     let gone = 0
@@ -428,7 +428,7 @@ export class Family {
   }
 
   /** After a removal, merges a leaf with its buddy if both are nearly empty. */
-  private joinLeaf(set: Int32Array, at: number, hash: number): void {
+  private mergeLeaf(set: Int32Array, at: number, hash: number): void {
     const depth = formOf(set[at + 1]!) - 32
     const root = set[at]!
     const slot = slotOf(hash, depth)
@@ -440,7 +440,7 @@ export class Family {
     const buddy = this.directory.words[root + (mine ^ 1) * span]!
     const a = this.pages.count(page)
     const b = this.pages.count(buddy)
-    if (this.pages.depth(buddy) !== local || a + b > JOIN_AT) return
+    if (this.pages.depth(buddy) !== local || a + b > MERGE_THRESHOLD) return
     this.move(buddy * PAGE, page * PAGE + a, b)
     this.pages.setLeaf(page, a + b, local - 1)
     this.pages.freeLeaf(buddy)
@@ -455,7 +455,7 @@ export class Family {
     const size = sizeOf(word)
     let kind = 1
     while (CAP_OF[kind]! < size + 1) kind++
-    const unit = this.pages.take(kind)
+    const unit = this.pages.allocate(kind)
     if (unit < 0) return
     let filled = 0
     this.eachLeaf(set, at, (page) => {

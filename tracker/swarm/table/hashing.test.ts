@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { allowed, DENY } from './access.ts'
 import { Announcer } from '../queries/announce.ts'
-import { Apply } from '../machine/apply.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { IPV6, LEAVE, PUT, SEEDER } from './change.ts'
 import {
   accessEntry,
@@ -39,7 +39,7 @@ type Peer = {
 
 class World {
   readonly store = new Store(allocate(LIMITS, true))
-  readonly apply = new Apply(this.store, { part() {}, batch() {} })
+  readonly apply = new EntryApplier(this.store, { onPart() {}, onBatch() {} })
   readonly announcer = new Announcer(this.store, 5)
   batches = 0
 
@@ -85,10 +85,10 @@ class World {
   }
 
   /** Returns the maximum and mean number of index probes needed to find each torrent. */
-  probes(): { most: number; mean: number } {
+  probes(): { max: number; mean: number } {
     const { store } = this
     const base = 2 ** store.control[C_INDEX_LEVEL]!
-    let most = 0
+    let max = 0
     let sum = 0
     let count = 0
     for (let slot = 0; slot < base; slot++) {
@@ -96,11 +96,11 @@ class World {
       if (entry <= 0) continue
       const home = store.hashOf(store.torrents, (entry - 1) * RECORD) & (base - 1)
       const probes = ((slot - home) & (base - 1)) + 1
-      most = Math.max(most, probes)
+      max = Math.max(max, probes)
       sum += probes
       count++
     }
-    return { most, mean: sum / count }
+    return { max, mean: sum / count }
   }
 
   /** Returns the directory depth of a swarm's leecher set. */
@@ -114,10 +114,10 @@ class World {
   }
 
   /** Returns the counts and all peers of a swarm, as a client would receive them. */
-  told(hash: readonly number[]): string {
+  response(hash: readonly number[]): string {
     const out = new Uint16Array(60_000)
     const words = this.record(PUT, { hash, address: [0x01010101], port: 9 })
-    assert.ok(this.announcer.answer(words, 0, 6000, 3, out, 0))
+    assert.ok(this.announcer.buildResponse(words, 0, 6000, 3, out, 0))
     const { seeders, leechers, completed, count4, count6 } = this.announcer
     const peers: string[] = []
     for (let i = 0; i < count4; i++) peers.push(out.subarray(i * 3, i * 3 + 3).join())
@@ -164,8 +164,8 @@ test('finds info_hashes of any pattern within a few probes', () => {
     world.change(
       Array.from({ length: COUNT }, (_, i) => ({ hash: family(i), address: [0x05060708], port: 1 })),
     )
-    const { most, mean } = world.probes()
-    assert.ok(most <= 64 && mean < 3, `${name}: at most ${most} probes, ${mean.toFixed(2)} on average`)
+    const { max, mean } = world.probes()
+    assert.ok(max <= 64 && mean < 3, `${name}: at most ${max} probes, ${mean.toFixed(2)} on average`)
   }
 })
 
@@ -233,7 +233,7 @@ test('raising the cluster version keeps all peers, counts and lists, with identi
     w.change(peers.slice(0, 500), LEAVE)
     w.apply.apply(accessEntry(DENY, 'replace', 1, new Uint8Array(Int32Array.from(forbidden).buffer)))
   }
-  const before = hashes.map((hash) => worlds[0]!.told(hash))
+  const before = hashes.map((hash) => worlds[0]!.response(hash))
   const [one, two] = worlds as [World, World]
   // Raise one member's version while a snapshot is being read and while an older reader view exists.
   const reader = new World(1)
@@ -247,14 +247,14 @@ test('raising the cluster version keeps all peers, counts and lists, with identi
   restorer.finish()
   assert.equal(digest(reader.store), was, 'a snapshot reflects the state at its start')
   assert.equal(digest(one.store), digest(two.store))
-  assert.equal(one.store.level, 2)
+  assert.equal(one.store.clusterVersion, 2)
   assert.equal(one.store.control[C_INDEX_OLD], 0)
   assert.deepEqual(
-    hashes.map((hash) => one.told(hash)),
+    hashes.map((hash) => one.response(hash)),
     before,
   )
   assert.deepEqual(
-    hashes.map((hash) => reader.told(hash)),
+    hashes.map((hash) => reader.response(hash)),
     before,
   )
   for (const hash of hashes)
@@ -307,7 +307,7 @@ test('a backup is independent of the hash key', async () => {
     for await (const chunk of rehashSnapshot(each(chunks), { level: 2, seed: 1, key: [4, 3, 2, 1] }))
       restorer.add(Uint8Array.from(chunk))
     restorer.finish()
-    for (const { hash } of peers) if (rng.chance(0.05)) assert.equal(again.told(hash), world.told(hash))
+    for (const { hash } of peers) if (rng.chance(0.05)) assert.equal(again.response(hash), world.response(hash))
     assert.ok(!allowed(again.store, Int32Array.of(9, 9, 9, 9, 100), 0))
     assert.ok(allowed(again.store, Int32Array.of(9, 9, 9, 9, 500), 0))
     assert.deepEqual(again.store.counters(), world.store.counters())

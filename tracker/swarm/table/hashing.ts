@@ -7,7 +7,7 @@
 import { C_BOOTSTRAP, C_CLUSTER_VERSION, C_HASH_KEY } from './layout.ts'
 
 /** First cluster version that uses the keyed hash. */
-export const KEYED_FROM = 2
+export const KEYED_HASH_MIN_VERSION = 2
 
 /** One step of the version 1 hash, which starts from the cluster's seed. */
 export const mixInto = (h: number, word: number): number => {
@@ -19,7 +19,7 @@ export const mixInto = (h: number, word: number): number => {
 export class Hashing {
   declare private readonly control: Int32Array
   /** Cluster version at which the key was last read, or -1 if it has not been read. */
-  private level = -1
+  private clusterVersion = -1
   private keyed = false
   private seed = 0
   private k0 = 0
@@ -31,9 +31,9 @@ export class Hashing {
   /** Cached hashes of the last IPv4 peer and the last tag, because one join needs each several times. */
   private address = 0
   private port = -1
-  private ofPeer = 0
+  private lastPeerHash = 0
   private tag = 0
-  private ofTag = 0
+  private lastTagHash = 0
 
   constructor(control: Int32Array) {
     this.control = control
@@ -45,8 +45,8 @@ export class Hashing {
    */
   refresh(): void {
     const c = this.control
-    this.level = c[C_CLUSTER_VERSION]!
-    this.keyed = this.level >= KEYED_FROM
+    this.clusterVersion = c[C_CLUSTER_VERSION]!
+    this.keyed = this.clusterVersion >= KEYED_HASH_MIN_VERSION
     this.seed = c[C_BOOTSTRAP + 5]!
     this.readKey()
     this.port = -1
@@ -71,14 +71,14 @@ export class Hashing {
 
   /** Hashes the info_hash at words[at]. */
   infoHash(words: Int32Array, at: number): number {
-    if (this.level !== this.control[C_CLUSTER_VERSION]) this.refresh()
+    if (this.clusterVersion !== this.control[C_CLUSTER_VERSION]) this.refresh()
     if (!this.keyed) return mixInto(mixInto(this.seed, words[at]!), words[at + 1]!)
-    return this.five(words, at)
+    return this.hashFiveWords(words, at)
   }
 
   /** Hashes an IPv4 peer to an unsigned 32-bit number. */
   peer4(address: number, port: number): number {
-    if (this.level !== this.control[C_CLUSTER_VERSION]) this.refresh()
+    if (this.clusterVersion !== this.control[C_CLUSTER_VERSION]) this.refresh()
     if (!this.keyed) {
       const h = mixInto(mixInto(this.seed, address), port)
       return (h ^ (h >>> 16)) >>> 0
@@ -86,23 +86,23 @@ export class Hashing {
     if (address !== this.address || port !== this.port) {
       this.scratch[0] = this.address = address
       this.scratch[1] = this.port = port
-      this.ofPeer = this.mix(this.scratch, 0, 2)
+      this.lastPeerHash = this.mix(this.scratch, 0, 2)
     }
-    return this.ofPeer >>> 0
+    return this.lastPeerHash >>> 0
   }
 
   /** Hashes the `length` 16-bit elements at units[at] to an unsigned 32-bit number. */
-  halves(units: Uint16Array, at: number, length: number): number {
+  hashUint16s(units: Uint16Array, at: number, length: number): number {
     const head = units[at]! | (units[at + 1]! << 16)
     if (length === 3) return this.peer4(head, units[at + 2]!)
-    if (this.level !== this.control[C_CLUSTER_VERSION]) this.refresh()
+    if (this.clusterVersion !== this.control[C_CLUSTER_VERSION]) this.refresh()
     const { scratch: words } = this
     if (length === 2 && head !== 0 && this.keyed) {
       if (head !== this.tag) {
         words[0] = this.tag = head
-        this.ofTag = this.mix(words, 0, 1)
+        this.lastTagHash = this.mix(words, 0, 1)
       }
-      return this.ofTag >>> 0
+      return this.lastTagHash >>> 0
     }
     const n = (length + 1) >> 1
     for (let i = 0; i < n; i++) {
@@ -117,7 +117,7 @@ export class Hashing {
 
   /** Hashes `n` words starting at words[at]. Requires a cluster version with the keyed hash. */
   words(words: Int32Array, at: number, n: number): number {
-    if (this.level !== this.control[C_CLUSTER_VERSION]) this.refresh()
+    if (this.clusterVersion !== this.control[C_CLUSTER_VERSION]) this.refresh()
     return this.mix(words, at, n)
   }
 
@@ -127,7 +127,7 @@ export class Hashing {
    * reference.
    */
   // biome-ignore format: a round is four lines, for eyes that compare them
-  private five(words: Int32Array, at: number): number {
+  private hashFiveWords(words: Int32Array, at: number): number {
     const m0 = words[at]!, m1 = words[at + 1]!, m2 = words[at + 2]!, m3 = words[at + 3]!, m4 = words[at + 4]!
     let v0 = this.k0, v1 = this.k1, v2 = this.k2 ^ 0x6c796765, v3 = this.k3 ^ 0x74656462
     v3 ^= m0; v0 = (v0 + v1) | 0; v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0; v0 = (v0 << 16) | (v0 >>> 16)

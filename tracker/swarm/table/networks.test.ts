@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseNetwork } from '@skep/wire/net/network.ts'
-import { Apply } from '../machine/apply.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { networksEntry } from '../entries/entry.ts'
 import { allocate, limitsFor } from './layout.ts'
 import { DeniedNetworks, deniedNetworks, networksState } from './networks.ts'
@@ -12,7 +12,7 @@ import { Store } from './store.ts'
 
 const setUp = () => {
   const store = new Store(allocate(limitsFor(1 << 20, false), true))
-  const apply = new Apply(store, { part: () => {}, batch: () => {} })
+  const apply = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
   let revision = 0
   return {
     store,
@@ -31,9 +31,9 @@ test('supports replace, add, remove and off', () => {
     return denied.denies4(four(text))
   }
   const [near, far] = ['192.0.2.0/24', '198.51.100.0/24'].map((text) => parseNetwork(text)!)
-  assert.equal(denied.any, false)
+  assert.equal(denied.hasEntries, false)
   change('add', near!)
-  assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9'), denied.any], [true, false, true])
+  assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9'), denied.hasEntries], [true, false, true])
   change('add', far!, near!)
   assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9')], [true, true])
   change('remove', near!)
@@ -41,7 +41,7 @@ test('supports replace, add, remove and off', () => {
   change('replace', near!)
   assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9')], [true, false])
   change('off')
-  assert.deepEqual([denies('192.0.2.9'), denied.any], [false, false])
+  assert.deepEqual([denies('192.0.2.9'), denied.hasEntries], [false, false])
   assert.deepEqual(networksState(store), { active: false, entries: 0, revision: 5 })
 })
 

@@ -18,7 +18,7 @@ const REVISION = C_NETWORKS + 3
 export const DENIED_NETWORKS = 3
 export type AnyList = AccessList | typeof DENIED_NETWORKS
 /** First cluster version that supports this list. */
-export const NETWORKS_FROM = 4
+export const DENIED_NETWORKS_MIN_VERSION = 4
 
 export const networksState = ({ control }: Store) => ({
   active: control[ACTIVE] === 1,
@@ -65,7 +65,7 @@ export function changeNetworks(
   const sorted = [...rows.values()].sort((a, b) => byBytes(a, b, 0))
   const bytes = new Uint8Array(store.buffers.networks)
   const end = Math.max(sorted.length, control[ROWS]!) * 20
-  if (store.cow.active) store.cow.before(bufferNumber('networks'), 0, end)
+  if (store.cow.active) store.cow.beforeWrite(bufferNumber('networks'), 0, end)
   Atomics.add(control, SEQUENCE, 1)
   bytes.fill(0, sorted.length * 20, end)
   sorted.forEach((row, i) => {
@@ -96,7 +96,7 @@ const swap = (x: number): number =>
 /** One thread's lookup structure for denied addresses. Call `refresh` periodically. */
 export class DeniedNetworks {
   /** False if the list is empty, which lets callers skip the lookup. */
-  any = false
+  hasEntries = false
   private sequence = 0
   private readonly store: Store
   /** First and last address of each IPv4 range, as numbers. The ranges are sorted and disjoint. */
@@ -138,14 +138,14 @@ export class DeniedNetworks {
     }
     this.ranges4 = Uint32Array.from(ranges4)
     this.ranges6 = Uint32Array.from(ranges6)
-    this.any = ranges4.length + ranges6.length > 0
+    this.hasEntries = ranges4.length + ranges6.length > 0
     // The rows just read are at least as new as this sequence.
     this.sequence = sequence
   }
 
   /** True if the address is denied. It is in change record format: IPv4 in word 0, IPv6 in four words. */
   denies(v6: boolean, words: Int32Array): boolean {
-    if (!this.any) return false
+    if (!this.hasEntries) return false
     return v6 ? this.denies6(words[0]!, words[1]!, words[2]!, words[3]!) : this.denies4(words[0]!)
   }
 

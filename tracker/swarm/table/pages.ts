@@ -67,8 +67,8 @@ export class Pages {
   }
 
   /** Allocates a whole page as an empty leaf. Returns -1 if none is free. */
-  takeLeaf(depth: number): number {
-    const page = this.takePage()
+  allocateLeaf(depth: number): number {
+    const page = this.allocatePage()
     if (page >= 0) this.setLeaf(page, 0, depth)
     return page
   }
@@ -78,10 +78,10 @@ export class Pages {
   }
 
   /** Allocates a block of `kind` and returns its first unit, or -1 if there is no space. */
-  take(kind: number): number {
+  allocate(kind: number): number {
     let page = this.control[this.base + F_PARTIAL + kind - 1]! - 1
     if (page < 0) {
-      page = this.takePage()
+      page = this.allocatePage()
       if (page < 0) return -1
       const w = page * PAGE_WORDS
       const slots = SLOTS_OF[kind]!
@@ -119,7 +119,7 @@ export class Pages {
     }
   }
 
-  private takePage(): number {
+  private allocatePage(): number {
     const c = this.control
     const free = c[this.base + F_FREE]! - 1
     if (free >= 0) {
@@ -175,6 +175,6 @@ export class Pages {
   }
 
   private guard(page: number): void {
-    if (this.cow.active) this.cow.before(this.buffer, page * PAGE_WORDS * 4, (page + 1) * PAGE_WORDS * 4)
+    if (this.cow.active) this.cow.beforeWrite(this.buffer, page * PAGE_WORDS * 4, (page + 1) * PAGE_WORDS * 4)
   }
 }

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { Apply } from '../machine/apply.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { LEAVE, PUT } from './change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import {
@@ -31,7 +31,7 @@ const LIMITS = { ...limitsFor(8 << 20, false), publications: 40 }
 
 function bootstrap(limits: Limits = LIMITS) {
   const store = new Store(allocate(limits, true))
-  const apply = new Apply(store, { part: () => {}, batch: () => {} })
+  const apply = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
   const settings = DEFAULT_SETTINGS
   apply.apply(
     bootstrapEntry({ clusterId: '1'.repeat(32), hashSeed: 1, idKey: [1, 2], limits, settings, level: 3 }),
@@ -60,7 +60,7 @@ const said: fc.Arbitrary<Metadata> = fc.record({
 
 class World {
   store: Store
-  apply: Apply
+  apply: EntryApplier
   batches = 0
   constructor() {
     ;({ store: this.store, apply: this.apply } = bootstrap())

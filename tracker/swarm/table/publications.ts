@@ -26,7 +26,7 @@ import {
 import { bufferNumber, type Store } from './store.ts'
 
 /** First cluster version that supports publications. */
-export const PUBLICATIONS_FROM = 3
+export const PUBLICATIONS_MIN_VERSION = 3
 /** Maximum length of a name in UTF-8 bytes. The minimum is 1. */
 export const MAX_PUBLICATION_NAME_BYTES = 255
 
@@ -97,7 +97,7 @@ const blocksOf = (nameBytes: number): number =>
  */
 export function writePublication(store: Store, k: number, words: Int32Array, at: number): boolean {
   const nameBytes = words[at]! & NAME_BYTES
-  const blocks = takeBlocks(store, blocksOf(nameBytes))
+  const blocks = allocateBlocks(store, blocksOf(nameBytes))
   if (blocks === null) return false
   freePublication(store, k)
   const P = store.publications
@@ -120,7 +120,7 @@ export function writePublication(store: Store, k: number, words: Int32Array, at:
 }
 
 /** Allocates `count` zeroed blocks, or none and returns null. */
-function takeBlocks(store: Store, count: number): number[] | null {
+function allocateBlocks(store: Store, count: number): number[] | null {
   const c = store.control
   const P = store.publications
   const taken: number[] = []
@@ -167,7 +167,7 @@ export function freePublication(store: Store, k: number): void {
 }
 
 function copyOnWrite(store: Store, number: number): void {
-  if (store.cow.active) store.cow.before(P_BUFFER, number * RECORD * 4, (number + 1) * RECORD * 4)
+  if (store.cow.active) store.cow.beforeWrite(P_BUFFER, number * RECORD * 4, (number + 1) * RECORD * 4)
 }
 
 /** Publication states of a torrent. */

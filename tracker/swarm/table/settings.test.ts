@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import { type AccessOperation, ALLOW, accessEntries, accessState, allowed, DENY } from './access.ts'
 import { addressClass4, addressClass6, BOGON, PRIVATE, PUBLIC } from './address.ts'
 import { Announcer, CHANGE, DENIED, NONE } from '../queries/announce.ts'
-import { Apply, clusterIdOf, MAX_STEP_MS } from '../machine/apply.ts'
+import { EntryApplier, clusterIdOf, MAX_STEP_MS } from '../machine/apply.ts'
 import { LEAVE, PUT, SEEDER } from './change.ts'
 import { ConnectionIds, WINDOW_MS } from '../credentials/connection-id.ts'
 import {
@@ -30,12 +30,12 @@ function setUp() {
   const store = new Store(allocate(LIMITS, true))
   const parts: number[][] = []
   const batches: string[] = []
-  const apply = new Apply(store, {
-    part: (_m, _i, producer, first, count) => parts.push([producer, first, count]),
-    batch: (_m, incarnation, number, taken) =>
+  const apply = new EntryApplier(store, {
+    onPart: (_m, _i, producer, first, count) => parts.push([producer, first, count]),
+    onBatch: (_m, incarnation, number, taken) =>
       batches.push(`${incarnation}/${number} ${taken ? 'taken' : 'refused'}`),
   })
-  const birth = {
+  const bootstrapRecord = {
     clusterId: 'fedcba9876543210fedcba9876543210',
     hashSeed: 5,
     idKey: [11, 22] as const,
@@ -43,8 +43,8 @@ function setUp() {
     settings: DEFAULT_SETTINGS,
     level: 1,
   }
-  apply.apply(bootstrapEntry(birth))
-  return { store, apply, parts, batches, birth }
+  apply.apply(bootstrapEntry(bootstrapRecord))
+  return { store, apply, parts, batches, birth: bootstrapRecord }
 }
 
 const hashWords = (n: number): Int32Array => Int32Array.from([n, n + 1, n + 2, n + 3, n + 4])
@@ -231,7 +231,7 @@ test('a connection ID is valid on every member, only for its address, for two wi
   }
   at(a, WINDOW_MS * 3)
   ids.refresh(0)
-  ids.make(0x01020304, 0, 0, 0)
+  ids.generate(0x01020304, 0, 0, 0)
   const { lo, hi } = ids
   const good = (c: ConnectionIds, grace: number) => {
     c.refresh(grace)
@@ -251,10 +251,10 @@ test('a connection ID is valid on every member, only for its address, for two wi
   at(b, WINDOW_MS * 5)
   assert.equal(good(others, 0), false)
   assert.equal(good(others, 1), true, 'one window of grace')
-  others.make(0x01020304, 0, 0, 0)
+  others.generate(0x01020304, 0, 0, 0)
   const fresh = { lo: others.lo, hi: others.hi }
   assert.equal(others.check(fresh.lo, fresh.hi, 0x01020304, 0, 0, 0), true)
-  others.make(1, 2, 3, 4)
+  others.generate(1, 2, 3, 4)
   assert.equal(others.check(others.lo, others.hi, 1, 2, 3, 4), true)
   assert.equal(others.check(others.lo, others.hi, 1, 2, 3, 5), false)
 })

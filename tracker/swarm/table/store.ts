@@ -173,11 +173,11 @@ export class Store {
    * found. `guess` is a record to try first (tracker/swarm/machine/prefetch.ts).
    */
   torrent(words: Int32Array, at: number, guess = -1): number {
-    return guess >= 0 && this.isOf(guess, words, at) ? guess : this.search(words, at)
+    return guess >= 0 && this.hasInfoHash(guess, words, at) ? guess : this.search(words, at)
   }
 
   /** Loads the sequence number first, because the record may be reused for another torrent at any time. */
-  private isOf(k: number, words: Int32Array, at: number): boolean {
+  private hasInfoHash(k: number, words: Int32Array, at: number): boolean {
     const T = this.torrents
     this.sequence = Atomics.load(T, k + T_SEQUENCE)
     const head = (T[k]! ^ words[at]!) | (T[k + 1]! ^ words[at + 1]!) | (T[k + 2]! ^ words[at + 2]!)
@@ -203,7 +203,7 @@ export class Store {
       const entry = index[base + slot]!
       if (entry === 0) return -1
       const k = (entry - 1) * RECORD
-      if (entry > 0 && T[k] === words[at] && this.isOf(k, words, at)) return k
+      if (entry > 0 && T[k] === words[at] && this.hasInfoHash(k, words, at)) return k
       slot = (slot + 1) & mask
     }
     return -1
@@ -242,7 +242,7 @@ export class Store {
 
   /** Call before modifying an extension record. Replica thread only. */
   guardExtension(e: number): void {
-    if (this.cow.active) this.cow.before(E_BUFFER, e * 4, (e + RECORD) * 4)
+    if (this.cow.active) this.cow.beforeWrite(E_BUFFER, e * 4, (e + RECORD) * 4)
   }
 
   /** Increments a replicated event counter. Replica thread only. */
@@ -279,7 +279,7 @@ export class Store {
    * Saves a swarm's counts for concurrent scrapes before it is modified. Only one swarm is modified at a
    * time. Replica thread only.
    */
-  keepCounts(k: number): void {
+  savePreviousCounts(k: number): void {
     const { before } = this
     before[B_SEEDERS] = this.seeders(k)
     before[B_LEECHERS] = this.leechers(k)
@@ -317,12 +317,12 @@ export class Store {
   }
 
   /** The cluster version (cluster-version.ts), or 0 before bootstrap. */
-  get level(): number {
+  get clusterVersion(): number {
     return this.control[C_LEVEL]!
   }
 
   /** True if there is little or no space for more torrents or peers. */
-  get nearlyFull(): boolean {
+  get isNearlyFull(): boolean {
     const { torrents, pages4, pages6 } = this.buffers.limits
     const full = (used: number, capacity: number): boolean => used > capacity * NEARLY_FULL
     if (full(this.control[C_TORRENTS]!, torrents)) return true

@@ -3,8 +3,8 @@
 // While there is no read lease, all requests wait in a bounded queue. This module has no sockets or timers;
 // the server calls `drain` and `sweep`.
 
-import { type Budget, budgetOf, RATE_LIMITED_INTERVAL_SECONDS } from '../../../ratelimit/rate-limiter.ts'
-import { DENIED as DENIED_NETWORK, RATE_LIMITED, SERVED, Talkers } from '../../../ratelimit/top-talkers.ts'
+import { type RateLimiter, createRateLimiter, RATE_LIMITED_INTERVAL_SECONDS } from '../../../ratelimit/rate-limiter.ts'
+import { DENIED as DENIED_NETWORK, RATE_LIMITED, SERVED, TopTalkers } from '../../../ratelimit/top-talkers.ts'
 import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
 import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
 import { Announcer, BUSY, CHANGE, DENIED, REFRESH } from '../../../swarm/queries/announce.ts'
@@ -103,8 +103,8 @@ export class HttpTracker {
   private readonly announcer: Announcer
   private readonly gate: Gate
   private readonly refreshes: WordRing
-  private readonly budget: Budget | null
-  private readonly talkers: Talkers | null
+  private readonly budget: RateLimiter | null
+  private readonly talkers: TopTalkers | null
   readonly pending: PendingChanges<PendingHttpChange>
   private readonly query = new AnnounceQuery()
   private readonly scrape = new ScrapeQuery()
@@ -128,12 +128,12 @@ export class HttpTracker {
     this.options = options
     this.announcer = new Announcer(options.store, options.seed)
     this.gate = new Gate(options.store)
-    this.refreshes = new WordRing(options.producer.touches)
+    this.refreshes = new WordRing(options.producer.refreshes)
     this.pending = new PendingChanges<PendingHttpChange>(options.producer)
     this.jitter = new IntervalJitter(options.seed)
     this.denied = options.denied
-    this.talkers = options.talkers === undefined ? null : new Talkers(options.talkers)
-    this.budget = budgetOf(options.floodThreshold ?? 0, options.seed)
+    this.talkers = options.talkers === undefined ? null : new TopTalkers(options.talkers)
+    this.budget = createRateLimiter(options.floodThreshold ?? 0, options.seed)
     this.settings = options.store.settings
   }
 
@@ -161,7 +161,7 @@ export class HttpTracker {
     if (kind === ANNOUNCE) counts.announces++
     else counts.scrapes++
     if (this.stopping || control.state === STOPPING) return this.unavailable('tracker is stopping')
-    if (control.mayAnswer(nowMs))
+    if (control.canServeReads(nowMs))
       return kind === ANNOUNCE
         ? this.announce(text, from, end, asker, waiter, nowMs)
         : this.respondToScrape(text, from, end)
@@ -220,10 +220,10 @@ export class HttpTracker {
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
       if (query.port === 0) options.counts.portless++
       else if (this.mayChange(peer, nowMs)) return this.awaitCommit(peer, waiter, want, nowMs)
-      if (!announcer.answer(record, 0, want, IPV4_AND_IPV6, this.peers16, 0, handles))
+      if (!announcer.buildResponse(record, 0, want, IPV4_AND_IPV6, this.peers16, 0, handles))
         return this.unavailable('tracker is busy')
     }
-    if (decision === REFRESH) this.queueRefresh(announcer.touch)
+    if (decision === REFRESH) this.queueRefresh(announcer.refreshWord)
     // A rate-limited client gets a short interval, so that it retries soon.
     const rateLimited = (decision === CHANGE || decision === BUSY) && query.port !== 0
     this.respondToAnnounce(
@@ -238,14 +238,14 @@ export class HttpTracker {
   private actionOf({ v6, words }: ClientAddress, denied: boolean): number {
     return denied
       ? DENIED_NETWORK
-      : this.budget?.holds(words[0]!, words[1]!, v6) === true
+      : this.budget?.isLimited(words[0]!, words[1]!, v6) === true
         ? RATE_LIMITED
         : SERVED
   }
 
   private mayChange({ v6, words }: ClientAddress, nowMs: number): boolean {
-    this.budget?.look(nowMs, this.pending.size)
-    if (this.budget?.grants(words[0]!, words[1]!, v6, this.query.hash[1]!, 1) !== false) return true
+    this.budget?.update(nowMs, this.pending.size)
+    if (this.budget?.admit(words[0]!, words[1]!, v6, this.query.hash[1]!, 1) !== false) return true
     this.options.counts.notStored++
     return false
   }
@@ -275,7 +275,7 @@ export class HttpTracker {
       compact: query.compact,
       peerIds: !query.noPeerId,
       sinceMs: nowMs,
-      late: false,
+      timedOut: false,
       tries: 0,
     }
     if (!this.pending.add(this.record, change)) {
@@ -287,7 +287,7 @@ export class HttpTracker {
   }
 
   private queueRefresh(word: number): void {
-    if (this.refreshes.room(1) < 1) {
+    if (this.refreshes.freeWords(1) < 1) {
       this.options.counts.refreshesDropped++
       return
     }
@@ -386,8 +386,8 @@ export class HttpTracker {
     const { pending, options } = this
     const change = pending.get(sequence)
     if (change === null) return
-    if (change.late || change.waiter.gone) {
-      if (!change.late) options.counts.gone++
+    if (change.timedOut || change.waiter.gone) {
+      if (!change.timedOut) options.counts.gone++
       pending.take(sequence)
       return
     }
@@ -413,16 +413,16 @@ export class HttpTracker {
     const { changes } = this.pending
     const handles = change.compact ? null : this.handles
     const at = changes.at(sequence)
-    if (this.announcer.denied(changes.words, at)) {
+    if (this.announcer.isDenied(changes.words, at)) {
       this.options.counts.refusedAccess++
       this.failure('info_hash not allowed', 60, 'forbidden')
     } else if (
-      this.announcer.answer(changes.words, at, change.want, IPV4_AND_IPV6, this.peers16, 0, handles)
+      this.announcer.buildResponse(changes.words, at, change.want, IPV4_AND_IPV6, this.peers16, 0, handles)
     ) {
       const why =
         this.gate.mode === PASSKEYS_OFF
           ? ADMITTED
-          : this.gate.afterwards(changes.words, at, this.announcer.known)
+          : this.gate.afterwards(changes.words, at, this.announcer.isKnown)
       if (!this.rejectIfUnauthorized(why))
         this.respondToAnnounce(change.asker, change.compact, change.peerIds)
     } else if (++change.tries < MAX_RESPONSE_TRIES) {
@@ -445,11 +445,11 @@ export class HttpTracker {
     const { control, counts, requestTimeoutMs } = this.options
     this.settings = this.options.store.settings
     this.gate.refresh()
-    this.talkers?.look(nowMs)
-    if (this.budget !== null) this.budget.ownedMost = maxPeersPerAddress(this.options.store)
+    this.talkers?.update(nowMs)
+    if (this.budget !== null) this.budget.maxChangesPerAddress = maxPeersPerAddress(this.options.store)
     if (
       this.waiting.length > 0 &&
-      (this.stopping || control.state === STOPPING || control.mayAnswer(nowMs))
+      (this.stopping || control.state === STOPPING || control.canServeReads(nowMs))
     ) {
       const waiting = this.waiting
       this.waiting = []
@@ -472,7 +472,7 @@ export class HttpTracker {
       this.unavailable('tracker has no leader now')
       waiter.answer(this.status, this.body)
     }
-    this.pending.late(nowMs, requestTimeoutMs, ({ waiter }) => {
+    this.pending.timedOut(nowMs, requestTimeoutMs, ({ waiter }) => {
       counts.pendingTimedOut++
       if (waiter.gone) return
       this.form = waiter.form

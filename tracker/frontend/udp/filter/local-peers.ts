@@ -54,6 +54,6 @@ export class LocalPeers {
       words[id + 4]!,
       words[w + 22]!,
     )
-    return !this.announcer.takesLocal(record, 0)
+    return !this.announcer.acceptsLocalPeer(record, 0)
   }
 }

@@ -3,9 +3,9 @@
 // Reading a datagram costs a fifth of responding to it, so this keeps the shared kernel queue short. While no
 // network is denied and nothing queues, datagrams are only sampled.
 
-import { type Budget, budgetOf } from '../../../ratelimit/rate-limiter.ts'
-import { Senders } from '../../../ratelimit/senders.ts'
-import { DENIED, RATE_LIMITED, SERVED, Talkers } from '../../../ratelimit/top-talkers.ts'
+import { type RateLimiter, createRateLimiter } from '../../../ratelimit/rate-limiter.ts'
+import { SenderCounters } from '../../../ratelimit/senders.ts'
+import { DENIED, RATE_LIMITED, SERVED, TopTalkers } from '../../../ratelimit/top-talkers.ts'
 import { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { Backlog } from './backlog.ts'
@@ -51,9 +51,9 @@ export type GuardOptions = {
 
 export class Guard {
   /** The rate limiter for changes. Null disables both rate limiting and deferral. */
-  readonly changes: Budget | null
-  private readonly talkers: Talkers
-  private readonly senders: Senders
+  readonly changes: RateLimiter | null
+  private readonly talkers: TopTalkers
+  private readonly senders: SenderCounters
   private readonly denied: DeniedNetworks
   private readonly counts: Counts
   private queuedMs = Number.NEGATIVE_INFINITY
@@ -64,14 +64,14 @@ export class Guard {
   constructor(counts: Counts, store: Store, { changesPerSecond, seed, talkers }: GuardOptions) {
     this.counts = counts
     this.denied = new DeniedNetworks(store)
-    this.changes = budgetOf(changesPerSecond, seed | 1)
-    this.senders = new Senders(~seed | 1, EPOCH_MS)
-    this.talkers = new Talkers(talkers)
+    this.changes = createRateLimiter(changesPerSecond, seed | 1)
+    this.senders = new SenderCounters(~seed | 1, EPOCH_MS)
+    this.talkers = new TopTalkers(talkers)
   }
 
   /** Reloads the denied networks and ages the top-talker counts. Call periodically. */
   refresh(nowMs: number): void {
-    this.talkers.look(nowMs)
+    this.talkers.update(nowMs)
     this.denied.refresh()
   }
 
@@ -81,11 +81,11 @@ export class Guard {
    * process.
    */
   sort(inbox: Inbox, n: number, more: boolean, backlog: Backlog, nowMs: number): number {
-    if (this.denied.any) this.deny(inbox, n)
+    if (this.denied.hasEntries) this.deny(inbox, n)
     if (n >= QUEUED && this.changes !== null) this.queuedMs = nowMs
     let share = more ? PRESSED_SHARE : SHARE
     if (nowMs - this.queuedMs < WATCH_MS) {
-      this.senders.at(nowMs)
+      this.senders.setTime(nowMs)
       share = this.deferHeavySenders(inbox, n, backlog, share, nowMs)
     }
     if (n > 0) this.sample(inbox, n)
@@ -148,7 +148,7 @@ export class Guard {
     const action =
       dropped && this.deniedAt(inbox, i, v6)
         ? DENIED
-        : dropped || this.changes?.holds(a0, a1, v6) === true
+        : dropped || this.changes?.isLimited(a0, a1, v6) === true
           ? RATE_LIMITED
           : SERVED
     this.talkers.network(a0, a1, v6, weight, action)

@@ -6,7 +6,7 @@ import { hash20 } from '@skep/testing/harness/udp-client.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { type AnnounceRequest, decodeUdpResponse, encodeRequest, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
-import { Budget } from '../../../ratelimit/rate-limiter.ts'
+import { RateLimiter } from '../../../ratelimit/rate-limiter.ts'
 import { accessEntry } from '../../../swarm/entries/entry.ts'
 import { DENY } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
@@ -21,7 +21,7 @@ const raw = (text: string): Uint8Array => (text.includes(':') ? parseIPv6(text) 
 /** Creates a tracker whose changes are applied when `commit` is called, with helpers that act as clients. */
 function tracker(
   settings: Partial<Settings> = {},
-  options: { answerBytes?: number; parked?: number; details?: boolean; budget?: Budget } = {},
+  options: { answerBytes?: number; parked?: number; details?: boolean; budget?: RateLimiter } = {},
 ) {
   const replica = new LocalReplica(16 << 20, settings, options.details)
   const producer = producerBuffers(options.parked ?? 256, 256)
@@ -222,7 +222,7 @@ test('jitters the interval between 90 and 100 %', () => {
 })
 
 test('gives rate-limited clients a short, jittered interval', () => {
-  const budget = Object.assign(new Budget(1, 1), { grants: () => false })
+  const budget = Object.assign(new RateLimiter(1, 1), { admit: () => false })
   const { bench, bytes, decode } = tracker({}, { budget })
   const seen = new Set<number>()
   for (let port = 1; port <= 200; port++) {

@@ -4,7 +4,7 @@
 // enabled (passkeys.ts).
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
-import { type Budget, RATE_LIMITED_INTERVAL_SECONDS } from '../../../ratelimit/rate-limiter.ts'
+import { type RateLimiter, RATE_LIMITED_INTERVAL_SECONDS } from '../../../ratelimit/rate-limiter.ts'
 import { Gate } from '../../auth/authenticator.ts'
 import { ADMITTED, MISSING_OVER_UDP } from '../../auth/rejections.ts'
 import {
@@ -84,7 +84,7 @@ export type PacketParts = {
   /** A request that waits for its commit gets no response after this many milliseconds. */
   readonly requestTimeoutMs: number
   /** The rate limiter for changes. Null disables rate limiting. */
-  readonly budget: Budget | null
+  readonly budget: RateLimiter | null
 }
 
 export class Packets {
@@ -96,7 +96,7 @@ export class Packets {
   declare private readonly pending: Pending
   declare private readonly counts: Counts
   declare private readonly requestTimeoutMs: number
-  declare private readonly budget: Budget | null
+  declare private readonly budget: RateLimiter | null
   declare private readonly maxPeers4: number
   declare private readonly maxPeers6: number
   declare private readonly maxScrapeHashes: number
@@ -156,7 +156,7 @@ export class Packets {
     // get peers.
     if (this.want4 === 0) this.readSettings()
     this.ids.refresh(graceWindows, nowMs)
-    this.budget?.look(nowMs, this.pending.count)
+    this.budget?.update(nowMs, this.pending.count)
   }
 
   /** Reloads the replicated settings. Call twice per second. */
@@ -169,7 +169,7 @@ export class Packets {
     this.want4 = Math.min(numwantMax, this.maxPeers4)
     this.want6 = Math.min(numwantMax, this.maxPeers6)
     this.refusePrivate = allowPrivate === 'off'
-    if (this.budget !== null) this.budget.ownedMost = maxPeersPerAddress(this.store)
+    if (this.budget !== null) this.budget.maxChangesPerAddress = maxPeersPerAddress(this.store)
   }
 
   /**
@@ -177,16 +177,16 @@ export class Packets {
    * no leader or lease, because an ID reveals nothing about a swarm.
    */
   isConnect(inbox: Inbox, i: number): boolean {
-    return this.ids.known && looksLikeConnect(inbox, i)
+    return this.ids.hasKey && looksLikeConnect(inbox, i)
   }
 
   get idsKnown(): boolean {
-    return this.ids.known
+    return this.ids.hasKey
   }
 
   /** Records that connect requests are being served without a lease. */
   lend(): void {
-    this.ids.lend()
+    this.ids.markProvisional()
   }
 
   /**
@@ -230,7 +230,7 @@ export class Packets {
       }
       this.counts[CONNECTS]!++
       const ids = this.ids
-      ids.make(a0, a1, a2, a3)
+      ids.generate(a0, a1, a2, a3)
       const o = outbox.count * outbox.strideWords
       outbox.words[o] = CONNECT
       outbox.words[o + 1] = words[w + 3]!
@@ -319,7 +319,7 @@ export class Packets {
       if (port !== 0 && this.mayChange(a0, a1, v6, words[w + 5]!))
         return this.awaitCommit(inbox, i, outbox, socket, transaction, want, families)
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
-      if (!this.announcer.answer(ring, at, want, families, outbox.halves, o * 2 + 10))
+      if (!this.announcer.buildResponse(ring, at, want, families, outbox.halves, o * 2 + 10))
         return this.insists ? 0 : this.postpone()
       if (port !== 0) return this.respondRateLimited(outbox, o, transaction)
     }
@@ -338,7 +338,7 @@ export class Packets {
   }
 
   private mayChange(a0: number, a1: number, v6: boolean, torrent: number): boolean {
-    return this.budget === null || this.budget.grants(a0, a1, v6, torrent, this.again ? 0 : 1)
+    return this.budget === null || this.budget.admit(a0, a1, v6, torrent, this.again ? 0 : 1)
   }
 
   private respondRateLimited(outbox: Outbox, o: number, transaction: number): number {
@@ -360,7 +360,7 @@ export class Packets {
 
   private queueRefresh(): void {
     this.counts[REFRESHES_QUEUED]!++
-    if (this.touches.room(1) > 0) this.touches.push(this.announcer.touch)
+    if (this.touches.freeWords(1) > 0) this.touches.push(this.announcer.refreshWord)
     else this.counts[REFRESHES_DROPPED]!++
   }
 
@@ -486,10 +486,10 @@ export class Packets {
     const { pending } = this
     const o = outbox.count * outbox.strideWords
     const at = this.ring.at(slot)
-    if (this.announcer.denied(this.ring.words, at))
+    if (this.announcer.isDenied(this.ring.words, at))
       return this.writeError(outbox, transaction, NOT_ALLOWED, DENIALS)
     this.ahead.take(slot)
-    const found = this.announcer.answer(
+    const found = this.announcer.buildResponse(
       this.ring.words,
       at,
       pending.wants[slot]!,
@@ -499,7 +499,7 @@ export class Packets {
     )
     if (!found) return 0
     if (this.currentPasskeyMode !== PASSKEYS_OFF) {
-      const why = this.gate.afterwards(this.ring.words, at, this.announcer.known)
+      const why = this.gate.afterwards(this.ring.words, at, this.announcer.isKnown)
       if (why !== ADMITTED) return this.writeAuthError(outbox, transaction, why)
     }
     return this.writeAnnounceHeader(outbox, o, transaction)

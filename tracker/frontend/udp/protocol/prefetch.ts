@@ -5,7 +5,7 @@
 import * as wire from '@skep/wire/tracker/udp-tracker.ts'
 import type { Announcer } from '../../../swarm/queries/announce.ts'
 import { IPV6, SEEDER, WORD_ADDRESS, WORD_HASH } from '../../../swarm/table/change.ts'
-import { MAX_PREFETCH_BATCH, ReadAhead } from '../../../swarm/machine/prefetch.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from '../../../swarm/machine/prefetch.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { ChangeRing } from '../../../threads/ring.ts'
 import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
@@ -19,14 +19,14 @@ const MASK = MAX_PREFETCH_BATCH - 1
 export class UdpPrefetcher {
   declare private readonly announcer: Announcer
   declare private readonly ring: ChangeRing
-  declare private readonly reader: ReadAhead
+  declare private readonly reader: Prefetcher
   /** By inbox or ring slot, the random number drawn for its peer selection, or 0 if it was not prefetched. */
   private readonly lots = new Int32Array(MAX_PREFETCH_BATCH)
 
   constructor(parts: { store: Store; announcer: Announcer; ring: ChangeRing }) {
     this.announcer = parts.announcer
     this.ring = parts.ring
-    this.reader = new ReadAhead(parts.store)
+    this.reader = new Prefetcher(parts.store)
   }
 
   /**
@@ -40,9 +40,9 @@ export class UdpPrefetcher {
       if (lengths[i * 16 + 14]! < ANNOUNCE_BYTES || words[w + 2] !== ANNOUNCE || words[w + 20] !== 0) continue
       const seeder = (words[w + 16]! | words[w + 17]!) === 0 ? SEEDER : 0
       const word0 = family === 4 ? (words[w + 24]! << 16) | seeder : IPV6
-      this.reader.note(i & MASK, words, w + 4, from[i * ADDRESS_WORDS + 1]!, word0, this.draw(i))
+      this.reader.register(i & MASK, words, w + 4, from[i * ADDRESS_WORDS + 1]!, word0, this.draw(i))
     }
-    this.reader.forAnswers()
+    this.reader.forResponses()
   }
 
   /** Prefetches for `n` changes from sequence number `first`, up to the maximum batch size. */
@@ -52,13 +52,13 @@ export class UdpPrefetcher {
     for (let j = 0; j < Math.min(n, MAX_PREFETCH_BATCH); j++) {
       const i = (first + j) | 0
       const at = this.ring.at(i)
-      this.reader.note(i & MASK, words, at + WORD_HASH, words[at + WORD_ADDRESS]!, words[at]!, this.draw(i))
+      this.reader.register(i & MASK, words, at + WORD_HASH, words[at + WORD_ADDRESS]!, words[at]!, this.draw(i))
     }
-    this.reader.forAnswers()
+    this.reader.forResponses()
   }
 
   private draw(slot: number): number {
-    const lot = this.announcer.windows.draw()
+    const lot = this.announcer.selector.draw()
     this.lots[slot & MASK] = lot
     return lot
   }
@@ -68,7 +68,7 @@ export class UdpPrefetcher {
     const { announcer, lots } = this
     const lot = lots[slot & MASK]!
     lots[slot & MASK] = 0
-    announcer.windows.lot = lot
-    announcer.guess = lot === 0 ? -1 : this.reader.guesses[slot & MASK]!
+    announcer.selector.nextRandom = lot
+    announcer.torrentHint = lot === 0 ? -1 : this.reader.torrentHints[slot & MASK]!
   }
 }

@@ -79,7 +79,7 @@ test('only the leader responds to a multicast request', () => {
   const w = worker()
   const id = idOf(w.ask(group(connect(1), 9999)))
   assert.deepEqual(headed(w.ask(group(scrape(id, 2), 9999))), [`5.6.7.7:7000 via ${GROUP}:5556: scrape 2`])
-  w.control.setReign(Number.POSITIVE_INFINITY, 0)
+  w.control.setTenure(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(w.ask(group(connect(3), 9999), group(scrape(id, 4), 9999)), [])
   assert.equal(w.count('groupElsewhere'), 2)
   assert.deepEqual(bare(w.ask(v2(scrape(id, 5)))), ['scrape 5'], 'a follower still serves direct requests')
@@ -93,7 +93,7 @@ test('drops a multicast request without an arrival time', () => {
 
 test('drops multicast requests that arrived before this replica became leader', () => {
   const w = worker()
-  w.control.setReign(9000, Number.POSITIVE_INFINITY)
+  w.control.setTenure(9000, Number.POSITIVE_INFINITY)
   assert.deepEqual(headed(w.ask(group(connect(1), 8999.9), group(connect(2), 9000))), [
     `5.6.7.7:7000 via ${GROUP}:5556: connect 2`,
   ])
@@ -103,11 +103,11 @@ test('drops multicast requests that arrived before this replica became leader', 
 test('without a leader, queues multicast requests including connects, and serves those that arrived within the next term', () => {
   const w = worker()
   w.control.setState(WAITING)
-  w.control.setReign(Number.POSITIVE_INFINITY, 0)
+  w.control.setTenure(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(w.ask(group(connect(1), 9990), group(connect(2), 9995)), [])
   assert.deepEqual(bare(w.ask(v2(connect(3)))), ['connect 3'])
   w.control.setState(1)
-  w.control.setReign(9992, Number.POSITIVE_INFINITY)
+  w.control.setTenure(9992, Number.POSITIVE_INFINITY)
   assert.deepEqual(headed(w.ask()), [`5.6.7.7:7000 via ${GROUP}:5556: connect 2`])
   assert.deepEqual([w.count('groupBefore'), w.count('waited')], [1, 2])
 })
@@ -115,7 +115,7 @@ test('without a leader, queues multicast requests including connects, and serves
 test('without a leader, queues multicast requests and drops them once another member leads', () => {
   const w = worker()
   w.control.setLeaseUntil(0)
-  w.control.setReign(Number.POSITIVE_INFINITY, 0)
+  w.control.setTenure(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(w.ask(group(connect(1), 9990), group(connect(2), 9995)), [])
   w.control.setLeaseUntil(Number.POSITIVE_INFINITY)
   assert.deepEqual(w.ask(), [])
@@ -136,7 +136,7 @@ test('drops multicast requests that are older than the maximum wait', () => {
 test('drops a response if leadership ends before it is sent', () => {
   const w = worker()
   const id = idOf(w.ask(group(connect(1), 9999)))
-  w.control.setReign(9000, 10_001)
+  w.control.setTenure(9000, 10_001)
   w.clock.splice(0, 1, 10_000, 10_002)
   assert.deepEqual(w.ask(group(scrape(id, 2), 9999)), [])
   assert.equal(w.count('leaseLost'), 1)
@@ -145,15 +145,15 @@ test('drops a response if leadership ends before it is sent', () => {
 test('drops the response to a multicast announce that commits after leadership ended, even in a later term', () => {
   const w = worker()
   const id = idOf(w.ask(group(connect(1), 9999)))
-  w.control.setReign(9000, Number.POSITIVE_INFINITY)
+  w.control.setTenure(9000, Number.POSITIVE_INFINITY)
   w.ask(group(join(id, 2), 9999))
-  w.control.setReign(Number.POSITIVE_INFINITY, 0)
+  w.control.setTenure(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(w.commit(), [])
-  w.control.setReign(10_000, Number.POSITIVE_INFINITY)
+  w.control.setTenure(10_000, Number.POSITIVE_INFINITY)
   w.ask(group(join(id, 3), 10_000))
   w.clock[0] = 10_500
-  w.control.setReign(Number.POSITIVE_INFINITY, 0)
-  w.control.setReign(10_400, Number.POSITIVE_INFINITY)
+  w.control.setTenure(Number.POSITIVE_INFINITY, 0)
+  w.control.setTenure(10_400, Number.POSITIVE_INFINITY)
   assert.deepEqual(w.commit(), [])
   assert.equal(w.count('leaseLost'), 2)
   // The slots were freed, and the next announce gets a response.

@@ -37,10 +37,10 @@ const step = (
     initialMembers,
     joinOnly: more.joinOnly ?? false,
     level: 2,
-    answers: new Map(Object.entries(answers)),
+    probeResults: new Map(Object.entries(answers)),
   })
   if (s.kind === 'create') return `create ${s.members.join(' ')}`
-  if (s.kind === 'join') return `join ${s.clusterId} through ${s.through}`
+  if (s.kind === 'join') return `join ${s.clusterId} through ${s.contact}`
   return 'reason' in s ? `${s.kind}: ${s.reason}` : `${s.kind} ${s.identity.clusterId}`
 }
 
@@ -97,16 +97,16 @@ test('the creator distributes the record and starts once all members have it', (
       initialMembers: ['r0', 'r1', 'r2'],
       joinOnly: false,
       level: 2,
-      answers: new Map(Object.entries(answers)),
+      probeResults: new Map(Object.entries(answers)),
     })
   const handed = next('r0', { r1: EMPTY, r2: SILENT })
-  assert.ok(handed.kind === 'pledge')
+  assert.ok(handed.kind === 'propose')
   assert.deepEqual([handed.to, /no response from r2$/.test(handed.reason)], [['r1'], true])
   assert.equal(next('r0', { r1: has, r2: has }).kind, 'start')
-  assert.equal(next('r0', { r1: has, r2: { kind: 'forming', clusterId: 'older' } }).kind, 'pledge')
+  assert.equal(next('r0', { r1: has, r2: { kind: 'forming', clusterId: 'older' } }).kind, 'propose')
   assert.equal(next('r1', { r0: has, r2: has }).kind, 'wait')
   assert.equal(next('r1', { r0: of('c1'), r2: SILENT }).kind, 'start')
-  assert.equal(next('r1', { r0: of('c9'), r2: has }).kind, 'refuse')
+  assert.equal(next('r1', { r0: of('c9'), r2: has }).kind, 'fail')
 })
 
 test('a record is accepted only by a listed member that is empty or has one from the same creator', () => {

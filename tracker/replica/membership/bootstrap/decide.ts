@@ -84,7 +84,7 @@ export type BootstrapInput = {
   /** The highest cluster version that this replica supports. */
   readonly level: number
   /** The results of querying the other replicas, keyed by name, or by address with `--join`. */
-  readonly answers: ReadonlyMap<string, ProbeResult>
+  readonly probeResults: ReadonlyMap<string, ProbeResult>
 }
 
 export type BootstrapStep =
@@ -92,70 +92,70 @@ export type BootstrapStep =
   /** `level` is the highest cluster version that all initial members support. */
   | { readonly kind: 'create'; readonly members: readonly string[]; readonly level: number }
   /** Send the record to the members in `to`. `reason` says what else bootstrap is waiting for. */
-  | { readonly kind: 'pledge'; readonly to: readonly string[]; readonly reason: string }
+  | { readonly kind: 'propose'; readonly to: readonly string[]; readonly reason: string }
   /** All members have the record, so the `forming` phase ends. */
   | { readonly kind: 'start'; readonly identity: Identity }
-  | { readonly kind: 'join'; readonly clusterId: string; readonly through: string }
+  | { readonly kind: 'join'; readonly clusterId: string; readonly contact: string }
   /** The identity is persisted. Request to join. */
-  | { readonly kind: 'ask'; readonly identity: Identity }
+  | { readonly kind: 'request-join'; readonly identity: Identity }
   | { readonly kind: 'wait'; readonly reason: string }
-  | { readonly kind: 'refuse'; readonly reason: string }
+  | { readonly kind: 'fail'; readonly reason: string }
 
 /** Returns the next bootstrap step. After `wait`, query the other replicas again shortly. */
-export const nextBootstrapStep = (facts: BootstrapInput): BootstrapStep => {
-  const { identity, name, initialMembers, answers } = facts
-  if (identity !== null) return stepWithIdentity(facts, identity)
+export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
+  const { identity, name, initialMembers, probeResults } = input
+  if (identity !== null) return stepWithIdentity(input, identity)
   if (initialMembers.length > 0 && !initialMembers.includes(name))
-    return refuse(`--initial-members does not include this replica ("${name}")`)
-  const clusters = [...answers].flatMap(([who, a]) => (a.kind === 'member' ? [{ who, id: a.clusterId }] : []))
+    return fail(`--initial-members does not include this replica ("${name}")`)
+  const clusters = [...probeResults].flatMap(([who, a]) => (a.kind === 'member' ? [{ who, id: a.clusterId }] : []))
   const first = clusters[0]
   if (first !== undefined) {
     const other = clusters.find((c) => c.id !== first.id)
     if (other !== undefined)
-      return refuse(
+      return fail(
         `"${first.who}" belongs to cluster ${first.id}, but "${other.who}" belongs to cluster ${other.id}: list members of one cluster only`,
       )
-    return { kind: 'join', clusterId: first.id, through: first.who }
+    return { kind: 'join', clusterId: first.id, contact: first.who }
   }
-  const wrongKey = [...answers].filter(([, a]) => a.kind === 'wrong key').map(([who]) => `"${who}"`)
+  const wrongKey = [...probeResults].filter(([, a]) => a.kind === 'wrong key').map(([who]) => `"${who}"`)
   if (wrongKey.length > 0)
     return wait(
       `${wrongKey.join(', ')}: different network key. All replicas need the same --network-key-file`,
     )
-  const certificateErrors = [...answers].flatMap(([who, a]) =>
+  const certificateErrors = [...probeResults].flatMap(([who, a]) =>
     a.kind === 'certificate' ? [`"${who}": ${a.reason}`] : [],
   )
   if (certificateErrors.length > 0) return wait(certificateErrors.join('; '))
-  if (facts.joinOnly) return wait('no cluster member has responded yet')
-  return create(facts)
+  if (input.joinOnly) return wait('no cluster member has responded yet')
+  return create(input)
 }
 
-const create = ({ name, initialMembers, level: own, answers }: BootstrapInput): BootstrapStep => {
+const create = ({ name, initialMembers, level: own, probeResults }: BootstrapInput): BootstrapStep => {
   const others = initialMembers.filter((n) => n !== name)
-  const silent = others.filter((n) => (answers.get(n)?.kind ?? 'silent') === 'silent')
+  const silent = others.filter((n) => (probeResults.get(n)?.kind ?? 'silent') === 'silent')
   if (silent.length > 0)
     return wait(`a new cluster needs every initial member; no response from ${silent.join(', ')}`)
-  const mismatch = others.map((n) => disagreement(n, initialMembers, answers.get(n))).find((f) => f !== null)
+  const mismatch = others.map((n) => findMismatch(n, initialMembers, probeResults.get(n))).find((f) => f !== null)
   if (mismatch !== undefined) return wait(mismatch)
   const lowest = [...initialMembers, name].sort()[0]!
   // The lowest name creates even if others hold a record that it wrote and lost, because no member has
   // started with that record.
   if (lowest !== name) return wait(`"${lowest}" will create the cluster`)
   const members = initialMembers.length === 0 ? [name] : [...initialMembers].sort()
-  const level = Math.min(own, ...others.map((n) => levelOf(answers.get(n))))
-  return { kind: 'create', members, level }
+  const clusterVersion = Math.min(own, ...others.map((n) => maxClusterVersionOf(probeResults.get(n))))
+  return { kind: 'create', members, level: clusterVersion }
 }
 
 /**
  * Returns the highest cluster version that a replica supports. The first release reports none, which means 1.
  */
-const levelOf = (a: ProbeResult | undefined): number => (a?.kind === 'empty' ? (a.level ?? 1) : 1)
+const maxClusterVersionOf = (a: ProbeResult | undefined): number => (a?.kind === 'empty' ? (a.level ?? 1) : 1)
 
 /**
  * Returns an error if a replica has an unexpected name or member list, or null. Different lists could create
  * two clusters.
  */
-const disagreement = (who: string, mine: readonly string[], a: ProbeResult | undefined): string | null => {
+const findMismatch = (who: string, mine: readonly string[], a: ProbeResult | undefined): string | null => {
   if (a === undefined || (a.kind !== 'empty' && a.kind !== 'forming')) return null
   if (a.name !== undefined && a.name !== who)
     return `the replica at the address of "${who}" is named "${a.name}": correct --initial-members or --name`
@@ -168,27 +168,27 @@ const disagreement = (who: string, mine: readonly string[], a: ProbeResult | und
   )
 }
 
-const stepWithIdentity = (facts: BootstrapInput, identity: Identity): BootstrapStep => {
-  const { name, answers } = facts
+const stepWithIdentity = (input: BootstrapInput, identity: Identity): BootstrapStep => {
+  const { name, probeResults } = input
   if (identity.name !== name)
-    return refuse(
+    return fail(
       `this data directory belongs to "${identity.name}", not to "${name}": start with --name ${identity.name}, ` +
         'or with an empty directory',
     )
   if (identity.phase === undefined) return { kind: 'resume', identity }
-  if (identity.phase === 'joining') return { kind: 'ask', identity }
+  if (identity.phase === 'joining') return { kind: 'request-join', identity }
   if (identity.phase === 'restoring')
-    return refuse(
+    return fail(
       'a restore into this data directory was interrupted: run `skep ctl snapshot restore` again, or delete the directory',
     )
   const others = identity.initialMembers.map((m) => m.name).filter((n) => n !== name)
   const started = others.flatMap((n) => {
-    const a = answers.get(n)
+    const a = probeResults.get(n)
     return a?.kind === 'member' ? [{ n, clusterId: a.clusterId }] : []
   })
   const foreign = started.find((s) => s.clusterId !== identity.clusterId)
   if (foreign !== undefined)
-    return refuse(
+    return fail(
       `"${foreign.n}" belongs to cluster ${foreign.clusterId}, but this replica has an unfinished bootstrap of cluster ${identity.clusterId}: ` +
         'delete this data directory and restart the replica to join the existing cluster',
     )
@@ -196,15 +196,15 @@ const stepWithIdentity = (facts: BootstrapInput, identity: Identity): BootstrapS
   const creator = creatorOf(identity)
   if (creator !== name)
     return wait(`"${creator}" will start the cluster once every initial member has stored the bootstrap record`)
-  const lacking = others.filter((n) => {
-    const a = answers.get(n)
+  const missingRecord = others.filter((n) => {
+    const a = probeResults.get(n)
     return !(a?.kind === 'forming' && a.clusterId === identity.clusterId)
   })
-  if (lacking.length === 0) return start(identity)
-  const to = lacking.filter((n) => ['empty', 'forming'].includes(answers.get(n)?.kind ?? ''))
-  const unreachable = lacking.filter((n) => !to.includes(n))
+  if (missingRecord.length === 0) return start(identity)
+  const to = missingRecord.filter((n) => ['empty', 'forming'].includes(probeResults.get(n)?.kind ?? ''))
+  const unreachable = missingRecord.filter((n) => !to.includes(n))
   const reason = `every initial member must store the bootstrap record; no response from ${unreachable.join(', ')}`
-  return { kind: 'pledge', to, reason: unreachable.length === 0 ? '' : reason }
+  return { kind: 'propose', to, reason: unreachable.length === 0 ? '' : reason }
 }
 
 const start = ({ phase, ...identity }: Identity): BootstrapStep => ({ kind: 'start', identity })
@@ -224,10 +224,10 @@ export type ClusterProposal = Pick<Identity, 'clusterId' | 'initialMembers' | 'b
  * record.
  */
 export const acceptClusterProposal = (
-  facts: Omit<BootstrapInput, 'answers' | 'level'>,
+  input: Omit<BootstrapInput, 'probeResults' | 'level'>,
   p: ClusterProposal,
 ): Identity | string => {
-  const { identity, name, initialMembers, joinOnly } = facts
+  const { identity, name, initialMembers, joinOnly } = input
   const me = p.initialMembers.find((m) => m.name === name)
   if (me === undefined)
     return `"${name}" is not an initial member of the cluster that "${creatorOf(p)}" is bootstrapping`
@@ -291,15 +291,15 @@ export const encodeIdentity = (identity: Identity): Uint8Array => Buffer.from(JS
  * Decodes an identity. Throws IdentityTooNew if its version is above `level`, the highest that this program
  * supports.
  */
-export const decodeIdentity = (bytes: Uint8Array, level: number): Identity => {
+export const decodeIdentity = (bytes: Uint8Array, clusterVersion: number): Identity => {
   const identity = JSON.parse(Buffer.from(bytes).toString()) as Identity
-  if (!(identity.version >= 1 && identity.version <= level))
+  if (!(identity.version >= 1 && identity.version <= clusterVersion))
     throw new IdentityTooNew(
       `this data directory has cluster version ${identity.version}, but this release supports cluster versions up to ` +
-        `${level}: install a release at least as new as that of the other replicas`,
+        `${clusterVersion}: install a release at least as new as that of the other replicas`,
     )
   return identity
 }
 
-const refuse = (reason: string): BootstrapStep => ({ kind: 'refuse', reason })
+const fail = (reason: string): BootstrapStep => ({ kind: 'fail', reason })
 const wait = (reason: string): BootstrapStep => ({ kind: 'wait', reason })

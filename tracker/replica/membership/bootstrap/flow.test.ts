@@ -30,14 +30,14 @@ type Replica = {
   readonly name: string
   disk: MemoryDisk
   log: LogStore | null
-  birth: Bootstrap | null
+  createBootstrapRecord: Bootstrap | null
   life: number
   born: Identity | null
   refused: string
-  said: string[]
+  statusMessages: string[]
   settled: Promise<void>
   /** Resolves with null when this incarnation is killed. */
-  gone: PromiseWithResolvers<null>
+  killed: PromiseWithResolvers<null>
 }
 
 /**
@@ -48,13 +48,13 @@ class TestCluster {
   readonly replicas = new Map<string, Replica>()
   readonly random: Random
   steps = 0
-  crash: { readonly at: number; readonly who: string; readonly lost: boolean } | null = null
+  crash: { readonly at: number; readonly identityResponse: string; readonly lost: boolean } | null = null
   crashed: Promise<void> | null = null
   /** Request handlers of an already running cluster, by address. */
-  readonly others = new Map<string, (question: Uint8Array) => Promise<Uint8Array>>()
+  readonly others = new Map<string, (query: Uint8Array) => Promise<Uint8Array>>()
   wrongKeys = new Set<string>()
-  fit: (name: string) => string | null = () => null
-  supports: (name: string) => number = () => 2
+  checkCompatibility: (name: string) => string | null = () => null
+  supportedVersion: (name: string) => number = () => 2
   lists = new Map<string, string[]>()
   join: readonly string[] | null = null
   names: readonly string[]
@@ -70,13 +70,13 @@ class TestCluster {
       name,
       disk: memoryDisk(name),
       log: null,
-      birth: null,
+      createBootstrapRecord: null,
       life: 0,
       born: null,
       refused: '',
-      said: [],
+      statusMessages: [],
       settled: Promise.resolve(),
-      gone: Promise.withResolvers(),
+      killed: Promise.withResolvers(),
     }
     this.replicas.set(name, r)
     return r
@@ -87,22 +87,22 @@ class TestCluster {
     const life = ++r.life
     r.born = null
     r.refused = ''
-    const log = await Promise.race([openLog(r.disk, OPTIONS), r.gone.promise])
+    const log = await Promise.race([openLog(r.disk, OPTIONS), r.killed.promise])
     if (log === null) return
     r.log = log
-    const alive = (): boolean => r.life === life
+    const isAlive = (): boolean => r.life === life
     // Calls made by a killed process never return.
     const step = async (): Promise<void> => {
-      if (!alive()) return new Promise(() => {})
+      if (!isAlive()) return new Promise(() => {})
       this.steps++
       if (this.crash !== null && this.steps === this.crash.at && this.crashed === null) {
-        this.crashed = this.kill(this.crash.who, this.crash.lost)
+        this.crashed = this.kill(this.crash.identityResponse, this.crash.lost)
         await this.crashed
       }
-      if (!alive()) return new Promise(() => {})
+      if (!isAlive()) return new Promise(() => {})
     }
     const list = this.lists.get(name) ?? this.names
-    r.birth = new Bootstrap({
+    r.createBootstrapRecord = new Bootstrap({
       log: {
         get identity() {
           return log.identity
@@ -125,40 +125,40 @@ class TestCluster {
       initialMembers: this.join === null ? list.map((n) => ({ name: n, address: `${n}:1` })) : [],
       join: this.join,
       learner: false,
-      ask: async (address, question) => {
+      query: async (address, query) => {
         await step()
-        const response = await this.deliver(address, question)
+        const response = await this.deliver(address, query)
         await step()
         return response
       },
       randomWord: () => this.random.word(),
-      level: this.supports(name),
-      birth: (clusterId, level) => ({ level, clusterId, room: 1 }),
-      refuses: () => this.fit(name),
+      maxClusterVersion: this.supportedVersion(name),
+      createBootstrapRecord: (clusterId, clusterVersion) => ({ maxClusterVersion: clusterVersion, clusterId, room: 1 }),
+      checkCompatibility: () => this.checkCompatibility(name),
       pause: () => new Promise((resolve) => setImmediate(resolve)),
-      say: (message) => void r.said.push(message),
+      onStatus: (message) => void r.statusMessages.push(message),
     })
-    r.settled = r.birth.run().then(
+    r.settled = r.createBootstrapRecord.run().then(
       (identity) => {
-        if (alive()) r.born = identity
+        if (isAlive()) r.born = identity
       },
       (error: Error) => {
-        if (!alive()) return
+        if (!isAlive()) return
         if (!(error instanceof BootstrapError)) throw error
         r.refused = error.message
       },
     )
   }
 
-  private async deliver(address: string, question: Uint8Array): Promise<Uint8Array> {
+  private async deliver(address: string, query: Uint8Array): Promise<Uint8Array> {
     const other = this.others.get(address)
-    if (other !== undefined) return other(question)
+    if (other !== undefined) return other(query)
     const name = address.split(':')[0]!
     if (this.wrongKeys.has(name)) throw new Unreachable(true)
     const r = this.replicas.get(name)
     const life = r?.life
-    if (r === undefined || r.birth === null) throw new Unreachable()
-    const response = await Promise.race([r.birth.answer(question), r.gone.promise])
+    if (r === undefined || r.createBootstrapRecord === null) throw new Unreachable()
+    const response = await Promise.race([r.createBootstrapRecord.handleQuery(query), r.killed.promise])
     if (response === null || r.life !== life) throw new Unreachable()
     return response
   }
@@ -166,9 +166,9 @@ class TestCluster {
   async kill(name: string, lost = false): Promise<void> {
     const r = this.replicas.get(name)!
     r.life++
-    r.gone.resolve(null)
-    r.gone = Promise.withResolvers()
-    r.birth = null
+    r.killed.resolve(null)
+    r.killed = Promise.withResolvers()
+    r.createBootstrapRecord = null
     r.disk = lost ? memoryDisk(name) : r.disk.crash()
     await new Promise((resolve) => setImmediate(resolve))
   }
@@ -179,8 +179,8 @@ class TestCluster {
       await new Promise((resolve) => setImmediate(resolve))
       if (this.crash !== null && this.crashed !== null) {
         await this.crashed
-        const { who } = this.crash
-        if (this.replicas.get(who)!.birth === null) await this.start(who)
+        const { identityResponse } = this.crash
+        if (this.replicas.get(identityResponse)!.createBootstrapRecord === null) await this.start(identityResponse)
       }
       if ([...this.replicas.values()].every((r) => r.born !== null || r.refused !== '')) return true
     }
@@ -190,7 +190,7 @@ class TestCluster {
   stop(): void {
     for (const r of this.replicas.values()) {
       r.life++
-      r.birth?.stop()
+      r.createBootstrapRecord?.stop()
     }
   }
 }
@@ -252,7 +252,7 @@ test('bootstrap waits for a missing initial member and names it', async () => {
   for (const name of ['r0', 'r2']) {
     assert.equal(cluster.replicas.get(name)!.log!.identity, null)
     assert.match(
-      cluster.replicas.get(name)!.said.join('\n'),
+      cluster.replicas.get(name)!.statusMessages.join('\n'),
       /needs every initial member; no response from .*r1/,
     )
   }
@@ -263,12 +263,12 @@ test('bootstrap waits for a missing initial member and names it', async () => {
 
 test('a crash of any replica before any step still results in one cluster', async () => {
   let maxSteps = 0
-  for (const who of THREE)
+  for (const identityResponse of THREE)
     for (let at = 1; ; at++) {
       const cluster = new TestCluster(THREE, at)
-      cluster.crash = { at, who, lost: false }
+      cluster.crash = { at, identityResponse, lost: false }
       for (const name of THREE) await cluster.start(name)
-      assert.ok(await cluster.settle(), `the bootstrap never finishes after ${who} crashes before step ${at}`)
+      assert.ok(await cluster.settle(), `the bootstrap never finishes after ${identityResponse} crashes before step ${at}`)
       assertOneCluster(cluster)
       cluster.stop()
       maxSteps = Math.max(maxSteps, at)
@@ -278,10 +278,10 @@ test('a crash of any replica before any step still results in one cluster', asyn
 })
 
 test('losing a disk before any step never creates two viable clusters', async () => {
-  for (const who of THREE)
+  for (const identityResponse of THREE)
     for (let at = 1; ; at++) {
       const cluster = new TestCluster(THREE, at)
-      cluster.crash = { at, who, lost: true }
+      cluster.crash = { at, identityResponse, lost: true }
       for (const name of THREE) await cluster.start(name)
       await cluster.settle(30)
       // At most one cluster ID may have enough started members to form a majority.
@@ -291,9 +291,9 @@ test('losing a disk before any step never creates two viable clusters', async ()
         if (identity === null || identity.phase !== undefined) continue
         started.set(identity.clusterId, (started.get(identity.clusterId) ?? new Set()).add(r.name))
       }
-      assert.ok([...started.values()].filter((s) => s.size > 1).length <= 1, `${who} at ${at}`)
+      assert.ok([...started.values()].filter((s) => s.size > 1).length <= 1, `${identityResponse} at ${at}`)
       // An ID that may have voted is not reused for an empty disk.
-      const lost = cluster.replicas.get(who)!
+      const lost = cluster.replicas.get(identityResponse)!
       const others = [...cluster.replicas.values()].filter((r) => r !== lost && r.born !== null)
       if (lost.born !== null && others.length === 2 && lost.born.initialMembers.length > 0)
         assert.equal(lost.born.clusterId, others[0]!.born!.clusterId)
@@ -309,7 +309,7 @@ test('a different member list, a wrong key or too little memory blocks bootstrap
   for (const name of THREE) await cluster.start(name)
   assert.equal(await cluster.settle(30), false)
   assert.match(
-    cluster.replicas.get('r0')!.said.join('\n'),
+    cluster.replicas.get('r0')!.statusMessages.join('\n'),
     /"r1" was started with different --initial-members \(r1, r2\)/,
   )
   cluster.stop()
@@ -317,13 +317,13 @@ test('a different member list, a wrong key or too little memory blocks bootstrap
   keys.wrongKeys.add('r1')
   await keys.start('r0')
   await keys.settle(10)
-  assert.match(keys.replicas.get('r0')!.said.join('\n'), /"r1": another network key/)
+  assert.match(keys.replicas.get('r0')!.statusMessages.join('\n'), /"r1": another network key/)
   keys.stop()
   const small = new TestCluster(THREE)
-  small.fit = (name) => (name === 'r2' ? 'too little memory: start it with --memory 2GiB' : null)
+  small.checkCompatibility = (name) => (name === 'r2' ? 'too little memory: start it with --memory 2GiB' : null)
   for (const name of THREE) await small.start(name)
   assert.equal(await small.settle(30), false)
-  assert.match(small.replicas.get('r0')!.said.join('\n'), /"r2": too little memory/)
+  assert.match(small.replicas.get('r0')!.statusMessages.join('\n'), /"r2": too little memory/)
   assert.equal(small.replicas.get('r0')!.born, null)
   small.stop()
 })
@@ -331,11 +331,11 @@ test('a different member list, a wrong key or too little memory blocks bootstrap
 test('a cluster bootstraps at the highest version that all initial members support', async () => {
   for (const oldest of [1, 2]) {
     const cluster = new TestCluster(THREE)
-    cluster.supports = (name) => (name === 'r1' ? oldest : 2)
+    cluster.supportedVersion = (name) => (name === 'r1' ? oldest : 2)
     for (const name of THREE) await cluster.start(name)
     assert.equal(await cluster.settle(30), true)
     for (const { born } of cluster.replicas.values()) {
-      assert.equal((born!.birth as { level: number }).level, oldest)
+      assert.equal((born!.birth as { maxClusterVersion: number }).maxClusterVersion, oldest)
       assert.equal(born!.version, oldest, 'an older release rejects the data directory of a newer cluster')
     }
     cluster.stop()
@@ -393,7 +393,7 @@ test('a joining replica that crashes before any step retries with the same ID', 
     cluster.join = ['c1:1']
     const state = fakeRunningCluster(cluster)
     cluster.add('r5')
-    cluster.crash = { at, who: 'r5', lost: false }
+    cluster.crash = { at, identityResponse: 'r5', lost: false }
     await cluster.start('r5')
     assert.ok(await cluster.settle(), `step ${at}`)
     assert.equal(new Set(state.joined).size, 1)
@@ -419,15 +419,15 @@ test('a temporary rejection is logged once and retried; a final one fails startu
   const r = cluster.add('r5')
   await cluster.start('r5')
   await cluster.settle(20)
-  assert.match(r.said.join(), /r5 is waiting to join: a member named r5 is already running/)
-  assert.equal(r.said.length, 1)
+  assert.match(r.statusMessages.join(), /r5 is waiting to join: a member named r5 is already running/)
+  assert.equal(r.statusMessages.length, 1)
   state.refuse = { is: 'refused', sentence: 'member 3 was removed', final: true }
   assert.ok(await cluster.settle())
   assert.equal(r.refused, 'member 3 was removed')
   const narrow = new TestCluster([])
   narrow.join = ['c0:1']
   fakeRunningCluster(narrow)
-  narrow.fit = () => 'too little memory'
+  narrow.checkCompatibility = () => 'too little memory'
   const n = narrow.add('r6')
   await narrow.start('r6')
   assert.ok(await narrow.settle())
@@ -446,8 +446,8 @@ test('malformed requests and responses decode to null', () => {
     '{"v":1,"ask":"pledge"}',
   ])
     assert.equal(decodeMembershipQuery(Buffer.from(text)), null)
-  const bad = { v: 1, ask: 'pledge', pledge: { clusterId: 'a', birth: 1, initialMembers: [{ name: 3 }] } }
+  const bad = { v: 1, query: 'pledge', sendProposal: { clusterId: 'a', createBootstrapRecord: 1, initialMembers: [{ name: 3 }] } }
   assert.equal(decodeMembershipQuery(Buffer.from(JSON.stringify(bad))), null)
   assert.equal(decodeMembershipResponse(Buffer.from('{"v":1,"is":"done","sentence":"x","members":{}}')), null)
-  assert.deepEqual(decodeMembershipQuery(encodeMembershipQuery({ ask: 'who' })), { v: 1, ask: 'who' })
+  assert.deepEqual(decodeMembershipQuery(encodeMembershipQuery({ ask: 'who' })), { v: 1, query: 'who' })
 })

@@ -3,7 +3,7 @@
 // result before telling any other replica. The caller opens the front ends only after the bootstrap record is
 // applied.
 
-import { begin } from '../../log/initialize.ts'
+import { initializeLog } from '../../log/initialize.ts'
 import type { LogStore } from '../../log/log.ts'
 import {
   acceptClusterProposal,
@@ -44,7 +44,7 @@ export type BootstrapOptions = {
    * Returns the current addresses from the peers file, or null if there is none. With a peers file and no
    * initial members, the replica only joins and never creates a cluster.
    */
-  readonly introducers?: () => readonly string[] | null
+  readonly seedAddresses?: () => readonly string[] | null
   /** If true, joins as a permanent learner. */
   readonly learner: boolean
   /** The requested member number (`--id`). If absent, it is derived from the name. */
@@ -53,26 +53,26 @@ export type BootstrapOptions = {
    * Sends one request and returns the response (see probe.ts). Rejects if there is none. The error has
    * `wrongKey` set if the network keys differ.
    */
-  readonly ask: (address: string, question: Uint8Array) => Promise<Uint8Array>
+  readonly query: (address: string, query: Uint8Array) => Promise<Uint8Array>
   /** Returns 32 cryptographically secure random bits. */
   readonly randomWord: () => number
   /** The highest cluster version that this replica supports. */
-  readonly level: number
+  readonly maxClusterVersion: number
   /** Creates the state machine's bootstrap record for a new cluster at version `level`. */
-  readonly birth: (clusterId: string, level: number) => unknown
+  readonly createBootstrapRecord: (clusterId: string, clusterVersion: number) => unknown
   /**
    * Returns the reason why this replica cannot run a cluster with this bootstrap record, such as too little
    * memory, or null if it can.
    */
-  readonly refuses: (birth: unknown) => string | null
+  readonly checkCompatibility: (bootstrapRecord: unknown) => string | null
   /** `--restore-from`: bootstraps a single-member cluster from a backup, which the others then join. */
-  readonly load?: Load | null
+  readonly restore?: RestoreStep | null
   readonly pause: (ms: number) => Promise<void>
   /** Reports what bootstrap is waiting for, whenever that changes. */
-  readonly say: (sentence: string) => void
+  readonly onStatus: (message: string) => void
 }
 
-export type Load = {
+export type RestoreStep = {
   readonly file: string
   /**
    * Writes the cluster, the table and the identity to the log. Safe to repeat after a crash. Rejects if the
@@ -94,10 +94,10 @@ export class BootstrapStopped extends Error {
 export class Bootstrap {
   private readonly o: BootstrapOptions
   private identity: Identity | null
-  private response = ''
+  private lastStatus = ''
   private stopped = false
   /** True if a crash interrupted `load`, which must be repeated. */
-  private readonly loadInterrupted: boolean
+  private readonly restoreInterrupted: boolean
   /**
    * Serializes identity writes, because another replica's record may arrive while this one creates its own.
    */
@@ -106,9 +106,9 @@ export class Bootstrap {
   constructor(options: BootstrapOptions) {
     this.o = options
     const { identity } = options.log
-    const known = identity === null ? null : decodeIdentity(identity, options.level)
-    this.loadInterrupted = known?.phase === 'restoring' && (options.load ?? null) !== null
-    this.identity = this.loadInterrupted ? null : known
+    const known = identity === null ? null : decodeIdentity(identity, options.maxClusterVersion)
+    this.restoreInterrupted = known?.phase === 'restoring' && (options.restore ?? null) !== null
+    this.identity = this.restoreInterrupted ? null : known
   }
 
   /**
@@ -116,12 +116,12 @@ export class Bootstrap {
    * to repeat after a crash.
    */
   async run(): Promise<Identity> {
-    const load = this.o.load ?? null
+    const load = this.o.restore ?? null
     if (load !== null && this.identity !== null)
       this.report(`ignoring --restore-from ${load.file}: this data directory already belongs to a cluster`)
     for (;;) {
       if (this.stopped) throw new BootstrapStopped('the replica was stopped before it became a member')
-      const step = nextBootstrapStep(await this.facts())
+      const step = nextBootstrapStep(await this.gatherInput())
       if (step.kind === 'resume') return await this.initializeLog(step.identity)
       if (step.kind === 'fail') throw new BootstrapError(step.reason)
       if (step.kind === 'start') {
@@ -129,7 +129,7 @@ export class Bootstrap {
         continue
       }
       if (step.kind === 'create' && load !== null) {
-        if (step.level < this.o.level)
+        if (step.level < this.o.maxClusterVersion)
           throw new BootstrapError(
             `--restore-from ${load.file}: an initial member runs an older version, which cannot read the backup`,
           )
@@ -140,10 +140,10 @@ export class Bootstrap {
         await this.create(step.members, step.level)
         continue
       }
-      if (step.kind === 'join' && load !== null) this.skipLoad(load)
-      if (step.kind === 'join' && (await this.prepareJoin(step.through))) continue
+      if (step.kind === 'join' && load !== null) this.skipRestore(load)
+      if (step.kind === 'join' && (await this.prepareJoin(step.contact))) continue
       if (step.kind === 'request-join' && (await this.requestJoin(step.identity))) continue
-      if (step.kind === 'propose') await this.pledge(step.to, step.reason)
+      if (step.kind === 'propose') await this.sendProposal(step.to, step.reason)
       if (step.kind === 'wait') this.report(step.reason)
       await this.o.pause(ROUND_MS)
     }
@@ -153,8 +153,8 @@ export class Bootstrap {
    * Skips `--restore-from`, because an existing cluster will supply the state. Fails if an earlier load was
    * interrupted.
    */
-  private skipLoad({ file }: Load): void {
-    if (this.loadInterrupted)
+  private skipRestore({ file }: RestoreStep): void {
+    if (this.restoreInterrupted)
       throw new BootstrapError(
         `--restore-from ${file} was interrupted, and a cluster now exists: delete this data directory and restart the replica to join it`,
       )
@@ -170,77 +170,77 @@ export class Bootstrap {
    * Handles requests for `Receiver.question` until `run` ends. The membership controller handles them
    * afterwards.
    */
-  async answer(bytes: Uint8Array): Promise<Uint8Array> {
-    const question = decodeMembershipQuery(bytes)
-    return encodeMembershipResponse(await this.reply(question))
+  async handleQuery(bytes: Uint8Array): Promise<Uint8Array> {
+    const query = decodeMembershipQuery(bytes)
+    return encodeMembershipResponse(await this.reply(query))
   }
 
-  private async reply(question: MembershipQuery | null): Promise<MembershipResponse> {
-    if (question === null) return { is: 'refused', sentence: 'the membership request is malformed or from an unsupported version', final: true }
-    if (question.ask === 'pledge') {
-      const incompatibility = this.o.refuses(question.pledge.birth)
+  private async reply(query: MembershipQuery | null): Promise<MembershipResponse> {
+    if (query === null) return { is: 'refused', sentence: 'the membership request is malformed or from an unsupported version', final: true }
+    if (query.ask === 'pledge') {
+      const incompatibility = this.o.checkCompatibility(query.pledge.birth)
       if (incompatibility !== null)
         return { is: 'refused', sentence: `"${this.o.name}": ${incompatibility}`, final: true }
       let rejection = ''
       // Acknowledge the record only after it is on disk.
       await this.write((now) => {
-        const taken = acceptClusterProposal(this.named(now), question.pledge)
+        const taken = acceptClusterProposal(this.localInput(now), query.pledge)
         if (typeof taken === 'string') rejection = taken
         return typeof taken === 'string' ? now : taken
       })
       if (rejection !== '') return { is: 'refused', sentence: rejection, final: false }
-    } else if (question.ask !== 'who')
+    } else if (query.ask !== 'who')
       return { is: 'later', sentence: `"${this.o.name}" is not a cluster member yet` }
-    return this.who()
+    return this.identityResponse()
   }
 
-  private who(): MembershipResponse {
+  private identityResponse(): MembershipResponse {
     const { name } = this.o
     const now = this.identity
     if (now === null || now.phase === 'joining')
-      return { is: 'empty', name, initialMembers: this.names(), level: this.o.level }
+      return { is: 'empty', name, initialMembers: this.names(), level: this.o.maxClusterVersion }
     const { clusterId, memberId: id } = now
     if (now.phase === undefined) return { is: 'member', name, clusterId, id }
     return { is: 'forming', name, clusterId, initialMembers: now.initialMembers.map((m) => m.name) }
   }
 
-  private introducers(): readonly string[] | null {
-    return this.o.introducers?.() ?? null
+  private seedAddresses(): readonly string[] | null {
+    return this.o.seedAddresses?.() ?? null
   }
 
   private names(): string[] {
     return this.o.initialMembers.map((m) => m.name)
   }
 
-  private named(identity: Identity | null): Omit<BootstrapInput, 'answers'> {
+  private localInput(identity: Identity | null): Omit<BootstrapInput, 'probeResults'> {
     return {
-      level: this.o.level,
+      level: this.o.maxClusterVersion,
       identity,
       name: this.o.name,
       initialMembers: this.names(),
-      joinOnly: this.o.join !== null || (this.o.initialMembers.length === 0 && this.introducers() !== null),
+      joinOnly: this.o.join !== null || (this.o.initialMembers.length === 0 && this.seedAddresses() !== null),
     }
   }
 
-  private async facts(): Promise<BootstrapInput> {
+  private async gatherInput(): Promise<BootstrapInput> {
     await this.writing
     const targets = new Map<string, string>()
     if (this.identity === null) {
       for (const m of this.o.initialMembers) if (m.name !== this.o.name) targets.set(m.name, m.address)
       const named = new Set(this.o.initialMembers.map((m) => m.address))
-      for (const address of [...(this.o.join ?? []), ...(this.introducers() ?? [])])
+      for (const address of [...(this.o.join ?? []), ...(this.seedAddresses() ?? [])])
         if (address !== this.o.address && !named.has(address)) targets.set(address, address)
     } else if (this.identity.phase === 'forming')
       for (const m of this.identity.initialMembers)
         if (m.name !== this.o.name && m.address !== undefined) targets.set(m.name, m.address)
-    const answers = new Map<string, ProbeResult>()
+    const responses = new Map<string, ProbeResult>()
     await Promise.all(
-      [...targets].map(async ([name, address]) => void answers.set(name, await this.ask(address))),
+      [...targets].map(async ([name, address]) => void responses.set(name, await this.query(address))),
     )
-    return { ...this.named(this.identity), answers }
+    return { ...this.localInput(this.identity), probeResults: responses }
   }
 
-  private async ask(address: string): Promise<ProbeResult> {
+  private async query(address: string): Promise<ProbeResult> {
     const response = await this.request(address, { ask: 'who' })
     if ('silent' in response) return response.silent
     if (response.is === 'empty') return { ...response, kind: 'empty' }
@@ -252,10 +252,10 @@ export class Bootstrap {
 
   private async request(
     address: string,
-    question: MembershipQuery,
+    query: MembershipQuery,
   ): Promise<MembershipResponse | { silent: ProbeResult }> {
     try {
-      const response = decodeMembershipResponse(await this.o.ask(address, encodeMembershipQuery(question)))
+      const response = decodeMembershipResponse(await this.o.query(address, encodeMembershipQuery(query)))
       return response ?? { silent: { kind: 'silent', reason: 'malformed response' } }
     } catch (error) {
       const { wrongKey, certificate } = error as { wrongKey?: unknown; certificate?: unknown }
@@ -269,7 +269,7 @@ export class Bootstrap {
     return memberIdOf(this.o.randomWord(), this.o.randomWord())
   }
 
-  private async create(members: readonly string[], level: number): Promise<void> {
+  private async create(members: readonly string[], clusterVersion: number): Promise<void> {
     const { o } = this
     const hex = (): string => (o.randomWord() >>> 0).toString(16).padStart(8, '0')
     const clusterId = hex() + hex() + hex() + hex()
@@ -278,59 +278,59 @@ export class Bootstrap {
     const initialMembers = assignInitialMembers(members, address, () => this.memberId())
     const me = initialMembers.find((m) => m.name === o.name)!
     const identity: Identity = {
-      version: level,
+      version: clusterVersion,
       clusterId,
       memberId: me.id,
       name: o.name,
       initialMembers,
-      birth: o.birth(clusterId, level),
+      birth: o.createBootstrapRecord(clusterId, clusterVersion),
       ...(initialMembers.length > 1 ? { phase: 'forming' } : {}),
     }
     // A record received from another replica in the meantime takes precedence.
     await this.write((now) => now ?? identity)
   }
 
-  private async pledge(to: readonly string[], reason: string): Promise<void> {
+  private async sendProposal(to: readonly string[], reason: string): Promise<void> {
     const identity = this.identity
     if (identity?.phase !== 'forming') return
-    const { clusterId, initialMembers, birth, version: level } = identity
-    const pledge = { clusterId, initialMembers, birth, level }
-    const answers = await Promise.all(
+    const { clusterId, initialMembers, birth: bootstrapRecord, version: clusterVersion } = identity
+    const proposal = { clusterId, initialMembers, birth: bootstrapRecord, level: clusterVersion }
+    const responses = await Promise.all(
       to.map(async (name) => {
         const address = initialMembers.find((m) => m.name === name)?.address ?? ''
-        const response = await this.request(address, { ask: 'pledge', pledge })
+        const response = await this.request(address, { ask: 'pledge', pledge: proposal })
         return 'is' in response && response.is === 'refused' ? response.sentence : ''
       }),
     )
-    const sentence = [...answers.filter((a) => a !== ''), reason].filter((s) => s !== '').join('; ')
-    if (sentence !== '') this.report(sentence)
+    const message = [...responses.filter((a) => a !== ''), reason].filter((s) => s !== '').join('; ')
+    if (message !== '') this.report(message)
   }
 
   /**
    * Fetches the cluster's bootstrap record and persists this replica's future identity. Returns true to
    * continue without a pause.
    */
-  private async prepareJoin(through: string): Promise<boolean> {
+  private async prepareJoin(contact: string): Promise<boolean> {
     const { o } = this
     if (o.address === '') throw new BootstrapError('cannot join a cluster without an address that the other replicas can reach')
-    const address = o.initialMembers.find((m) => m.name === through)?.address ?? through
-    const who = await this.ask(address)
+    const address = o.initialMembers.find((m) => m.name === contact)?.address ?? contact
+    const who = await this.query(address)
     if (who.kind !== 'member') return false
     const response = await this.request(address, { ask: 'record', clusterId: who.clusterId })
     if ('silent' in response || response.is !== 'record') {
-      this.report('sentence' in response ? response.sentence : `"${through}" stopped responding`)
+      this.report('sentence' in response ? response.sentence : `"${contact}" stopped responding`)
       return false
     }
-    const incompatibility = o.refuses(response.birth)
+    const incompatibility = o.checkCompatibility(response.birth)
     if (incompatibility !== null) throw new BootstrapError(incompatibility)
-    const { clusterId, birth, members } = response
+    const { clusterId, birth: bootstrapRecord, members } = response
     const identity: Identity = {
       version: 1,
       clusterId,
       memberId: this.memberId(),
       name: o.name,
       initialMembers: [],
-      birth,
+      birth: bootstrapRecord,
       phase: 'joining',
       known: members,
     }
@@ -342,29 +342,29 @@ export class Bootstrap {
   private async requestJoin(identity: Identity): Promise<boolean> {
     const { o } = this
     const { clusterId, memberId: id, name } = identity
-    const { address: own, learner, level } = o
-    const called = o.number === undefined ? {} : { number: o.number }
-    const question: MembershipQuery = {
+    const { address: own, learner, maxClusterVersion: clusterVersion } = o
+    const numberField = o.number === undefined ? {} : { number: o.number }
+    const query: MembershipQuery = {
       ask: 'join',
       clusterId,
       id,
       name,
       address: own,
       learner,
-      level,
-      ...called,
+      level: clusterVersion,
+      ...numberField,
     }
     const addresses = [
       ...(o.join ?? []),
-      ...(this.introducers() ?? []),
+      ...(this.seedAddresses() ?? []),
       ...o.initialMembers.filter((m) => m.name !== name).map((m) => m.address),
       ...(identity.known ?? []).map((m) => m.address),
     ]
-    let sentence = 'no cluster member is responding'
+    let message = 'no cluster member is responding'
     for (const address of new Set(addresses.filter((a) => a !== '' && a !== o.address))) {
-      const response = await this.followRedirects(address, question)
+      const response = await this.followRedirects(address, query)
       if ('silent' in response || !('sentence' in response)) continue
-      sentence = response.sentence
+      message = response.sentence
       if (response.is === 'refused' && response.final) throw new BootstrapError(response.sentence)
       if (response.is !== 'done') continue
       await this.write((now) => {
@@ -373,22 +373,22 @@ export class Bootstrap {
       })
       return true
     }
-    this.report(`${name} is waiting to join: ${sentence}`)
+    this.report(`${name} is waiting to join: ${message}`)
     return false
   }
 
   private async followRedirects(
     address: string,
-    question: MembershipQuery,
+    query: MembershipQuery,
   ): Promise<MembershipResponse | { silent: ProbeResult }> {
-    let response = await this.request(address, question)
+    let response = await this.request(address, query)
     for (let hop = 0; hop < MAX_REDIRECTS && 'is' in response && response.is === 'elsewhere'; hop++)
-      response = await this.request(response.address, question)
+      response = await this.request(response.address, query)
     return response
   }
 
   private async initializeLog(identity: Identity): Promise<Identity> {
-    const incompatibility = this.o.refuses(identity.birth)
+    const incompatibility = this.o.checkCompatibility(identity.birth)
     if (incompatibility !== null) throw new BootstrapError(incompatibility)
     await initLogForIdentity(this.o.log, identity)
     return identity
@@ -405,9 +405,9 @@ export class Bootstrap {
     return done
   }
 
-  private report(sentence: string): void {
-    if (sentence !== this.response) this.o.say(sentence)
-    this.response = sentence
+  private report(message: string): void {
+    if (message !== this.lastStatus) this.o.onStatus(message)
+    this.lastStatus = message
   }
 }
 
@@ -421,7 +421,7 @@ export const initLogForIdentity = async (
 ): Promise<void> => {
   const ids = (learner: boolean): number[] =>
     identity.initialMembers.filter((m) => (m.learner ?? false) === learner).map((m) => m.id)
-  if (identity.initialMembers.length > 0) await begin(log, ids(false), ids(true))
+  if (identity.initialMembers.length > 0) await initializeLog(log, ids(false), ids(true))
 }
 
 /** Returns the initial directory for MembersMachine, before any snapshot or entry is applied. */

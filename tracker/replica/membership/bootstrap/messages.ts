@@ -80,7 +80,7 @@ const FIELDS: Record<string, Record<string, 'string' | 'number' | 'boolean' | 'o
   member: { name: 'string', clusterId: 'string', id: 'number' },
   'is record': { clusterId: 'string', birth: 'object', members: 'object' },
   done: { sentence: 'string', members: 'object' },
-  elsewhere: { name: 'string', address: 'string', sentence: 'string' },
+  alternativeAddress: { name: 'string', address: 'string', sentence: 'string' },
   later: { sentence: 'string' },
   refused: { sentence: 'string', final: 'boolean' },
 }
@@ -89,7 +89,7 @@ export const decodeMembershipQuery = (bytes: Uint8Array): MembershipQuery | null
   const value = parse(bytes)
   if (value === null || typeof value.ask !== 'string' || !hasFields(value, value.ask)) return null
   if (!isCountOrAbsent(value.level) || !isCountOrAbsent(value.number)) return null
-  if (value.ask === 'pledge' && !isPledge(value.pledge)) return null
+  if (value.ask === 'pledge' && !isClusterProposal(value.pledge)) return null
   return value as MembershipQuery
 }
 
@@ -112,7 +112,7 @@ const hasFields = (value: Record<string, unknown>, kind: string): boolean => {
 const isCountOrAbsent = (n: unknown): boolean =>
   n === undefined || (Number.isSafeInteger(n) && (n as number) > 0)
 
-const isPledge = (value: unknown): boolean => {
+const isClusterProposal = (value: unknown): boolean => {
   const p = value as Record<string, unknown>
   if (!isCountOrAbsent(p.level)) return false
   if (typeof p.clusterId !== 'string' || !Array.isArray(p.initialMembers) || p.birth === undefined)

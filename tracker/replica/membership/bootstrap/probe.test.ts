@@ -11,7 +11,7 @@ test('distinguishes members, empty replicas, unreachable ones and those with ano
   withMembers(
     [
       {},
-      { self: { clusterId: '', id: 0, name: 'r2', level: 1, incarnation: 0 } },
+      { self: { clusterId: '', id: 0, name: 'r2', maxClusterVersion: 1, incarnation: 0 } },
       { security: ring(OTHER_KEY) },
     ],
     async (member, empty, otherKey) => {

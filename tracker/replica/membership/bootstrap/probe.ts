@@ -5,7 +5,7 @@
 import type { LookupFunction, Socket } from 'node:net'
 import { dial } from '../../transport/dial.ts'
 import { WireClock } from '../../transport/frames/echo.ts'
-import { ANSWER, HEADER_BYTES, MAX_FRAME_BYTES, QUESTION, REFUSED } from '../../transport/frames/frame.ts'
+import { RESPONSE, HEADER_BYTES, MAX_FRAME_BYTES, QUERY, REJECTED } from '../../transport/frames/frame.ts'
 import { decodeRejection } from '../../transport/frames/frame-body.ts'
 import { FrameWriter } from '../../transport/frame-writer.ts'
 import {
@@ -16,9 +16,9 @@ import {
   routesTo,
   type Security,
 } from '../../transport/auth/security.ts'
-import type { Address, Self } from '../../transport/frames/types.ts'
+import type { Address, LocalIdentity } from '../../transport/frames/types.ts'
 import { IDENTITY_QUERY } from '../../transport/identity.ts'
-import { MAX_HANDSHAKE_BODY_BYTES, newCounters, Wire } from '../../transport/connection.ts'
+import { MAX_HANDSHAKE_BODY_BYTES, newCounters, FramedConnection } from '../../transport/connection.ts'
 import type { ProbeResult } from './decide.ts'
 
 /** Default timeout, from the DNS lookup to the response. */
@@ -32,7 +32,7 @@ export type ReplicaQueryOptions = {
   readonly name?: string
   readonly lookup?: LookupFunction
   /** Called if the remote replica has another network key or a certificate is rejected. */
-  readonly untrusted?: (failure: DialFailure, way: DialRoute) => void
+  readonly onUntrusted?: (failure: DialFailure, route: DialRoute) => void
 }
 
 /** The query got no response. The message gives the reason. */
@@ -40,7 +40,7 @@ export class ReplicaQueryFailed extends Error {
   override readonly name = 'ReplicaQueryFailed'
   readonly failure: DialFailure
   constructor(failure: DialFailure) {
-    super(failure.sentence)
+    super(failure.message)
     this.failure = failure
   }
   /** True if the remote replica is reachable but has another network key. */
@@ -65,7 +65,7 @@ export const queryReplica = async (
   if (query.length > MAX_HANDSHAKE_BODY_BYTES) throw new RangeError(`the query of ${query.length} bytes exceeds the maximum of ${MAX_HANDSHAKE_BODY_BYTES} bytes`)
   const routes = routesTo(o.security, address, 0)
   if (routes.length === 0)
-    throw new ReplicaQueryFailed({ sentence: 'no network key is configured', wrongKey: true })
+    throw new ReplicaQueryFailed({ message: 'no network key is configured', wrongKey: true })
   let bestFailure: DialFailure | null = null
   for (let i = 0; ; )
     try {
@@ -75,40 +75,40 @@ export const queryReplica = async (
       const next = nextRoute(routes, i, error.failure)
       bestFailure = moreInformativeFailure(bestFailure, error.failure)
       if (next < 0 && (bestFailure.wrongKey || bestFailure.certificate === true))
-        o.untrusted?.(bestFailure, routes[i]!)
+        o.onUntrusted?.(bestFailure, routes[i]!)
       if (next < 0) throw new ReplicaQueryFailed(bestFailure)
       i = next
     }
 }
 
 /** Placeholder identity for a caller that is not a member. */
-const ANONYMOUS: Self = { clusterId: '', id: 0, name: '', level: 0, incarnation: 0 }
+const ANONYMOUS: LocalIdentity = { clusterId: '', id: 0, name: '', maxClusterVersion: 0, incarnation: 0 }
 
-const attempt = (way: DialRoute, query: Uint8Array, o: ReplicaQueryOptions): Promise<Uint8Array> => {
+const attempt = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOptions): Promise<Uint8Array> => {
   const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
   const { security, lookup, now, name = '', timeoutMs = QUERY_TIMEOUT_MS } = o
   const failed = (failure: DialFailure): void => reject(new ReplicaQueryFailed(failure))
-  const fail = (sentence: string): void => failed({ sentence, wrongKey: false })
+  const fail = (message: string): void => failed({ message, wrongKey: false })
   const opened = (socket: Socket): void => {
-    const wire: Wire = new Wire(socket, 2 * MAX_HANDSHAKE_BODY_BYTES, newCounters(), now, {
+    const wire: FramedConnection = new FramedConnection(socket, 2 * MAX_HANDSHAKE_BODY_BYTES, newCounters(), now, {
       frame: (frame) => {
-        if (frame.kind === ANSWER) resolve(Uint8Array.from(frame.body))
-        if (frame.kind === REFUSED)
+        if (frame.kind === RESPONSE) resolve(Uint8Array.from(frame.body))
+        if (frame.kind === REJECTED)
           failed({
             wrongKey: false,
             certificate: true,
-            sentence: decodeRejection(frame.body)?.sentence ?? 'refused',
+            message: decodeRejection(frame.body)?.message ?? 'refused',
           })
         wire.close('answered')
         return undefined
       },
       closed: (reason) => fail(`no response: ${reason}`),
     })
-    wire.allow(MAX_FRAME_BYTES - HEADER_BYTES)
+    wire.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
     const writer = new FrameWriter(ANONYMOUS, new WireClock(now(), 0), now, { stamp: () => {} })
-    writer.plain(wire, QUESTION, 0, query)
+    writer.writeUnstamped(wire, QUERY, 0, query)
   }
-  const socket = dial({ way, security, lookup, name }, opened, failed)
+  const socket = dial({ route, security, lookup, name }, opened, failed)
   const timer = setTimeout(() => fail(`no response within ${timeoutMs} ms`), timeoutMs)
   return promise.finally(() => {
     clearTimeout(timer)
@@ -128,7 +128,7 @@ export const queryIdentity = async (address: Address, o: ReplicaQueryOptions): P
   try {
     const response = JSON.parse(
       new TextDecoder().decode(await queryReplica(address, IDENTITY_QUERY, o)),
-    ) as Partial<Self>
+    ) as Partial<LocalIdentity>
     const { clusterId, id, name } = response
     if (clusterId === '') return { kind: 'empty' }
     if (typeof clusterId !== 'string' || typeof id !== 'number' || typeof name !== 'string')

@@ -2,7 +2,7 @@
 // request. If the proposal is rejected, the event is recorded locally only. Requests do not wait for this.
 
 import type { EventKind } from '../../events.ts'
-import { type Note, noteEntry } from '../../../swarm/entries/entry.ts'
+import { type AuditEvent, auditEventEntry } from '../../../swarm/entries/entry.ts'
 import { monotonicMs } from '../../../threads/state.ts'
 
 type EventSink = {
@@ -18,8 +18,8 @@ export async function recordAuditEvent(
   propose: Propose | null,
 ): Promise<undefined> {
   const record = { atMs: Date.now(), detail }
-  if (propose === null || (await propose(noteEntry(record))) === 'refused') applyAuditEvent(member, record)
+  if (propose === null || (await propose(auditEventEntry(record))) === 'refused') applyAuditEvent(member, record)
 }
 
-export const applyAuditEvent = ({ term, events }: EventSink, { atMs, detail }: Note): void =>
+export const applyAuditEvent = ({ term, events }: EventSink, { atMs, detail }: AuditEvent): void =>
   events.add(atMs - Date.now() + monotonicMs(), 'audit', term, 0, detail)

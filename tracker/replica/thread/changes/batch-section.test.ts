@@ -8,23 +8,23 @@ import { BatchWriter } from '../../../swarm/entries/entry.ts'
 import { validateSection } from './batch-section.ts'
 
 const MEMBER = 2 ** 45 + 77
-const section = (changes: number, touches: number): Uint8Array => {
+const section = (changes: number, refreshes: number): Uint8Array => {
   const writer = new BatchWriter(1 << 16)
   const words = new Int32Array(24 * 64)
   for (let i = 0; i < 64; i++) words[i * 24] = [PUT, LEAVE, PUT | IPV6, PUT | DETAILS][i % 4]!
   writer.begin(MEMBER, 3, 9)
-  writer.addTouches(1, new Int32Array(100), touches)
+  writer.addRefreshes(1, new Int32Array(100), refreshes)
   writer.addChanges(0, { words, at: (s) => s * 24 }, 0, changes)
   return Uint8Array.from(writer.bytes())
 }
 
 test('a section is valid only for its own member, incarnation and batch number', () => {
-  for (const [changes, touches] of [
+  for (const [changes, refreshes] of [
     [1, 0],
     [0, 5],
     [33, 100],
   ] as const) {
-    const s = section(changes, touches)
+    const s = section(changes, refreshes)
     assert.equal(validateSection(s, MEMBER, 3, 9), null)
     assert.equal(validateSection(s, MEMBER + 1, 3, 9), 'wrong member ID')
     assert.equal(validateSection(s, MEMBER, 4, 9), 'wrong incarnation or batch number')

@@ -6,12 +6,12 @@
 // changes are already waiting. Refreshes wait up to one second.
 
 import { writeSync } from 'node:fs'
-import type { Fed, Feed } from '../../batches/feed.ts'
+import type { FeedBatch, Feed } from '../../batches/feed.ts'
 import { BatchWriter, batchEntry } from '../../../swarm/entries/entry.ts'
 import { APPLIED, type Outcome, OutcomeRing, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
 import type { ProducerBuffers } from '../../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../../threads/ring.ts'
-import { PUBLISHER, Publishing } from '../common/publishing.ts'
+import { PUBLISHER, PublicationQueue } from '../common/publishing.ts'
 import { validateSection } from './batch-section.ts'
 
 /** Maximum size of a batch. */
@@ -38,17 +38,17 @@ export type PendingRingBatch = {
   readonly parts: readonly Part[]
   /** Arrival time of the oldest change. */
   readonly sinceMs: number
-  told: boolean
+  reported: boolean
 }
 type Mark = { tail: number; readonly ms: number }
 type Producer = {
   readonly changes: ChangeRing
-  readonly touches: WordRing
+  readonly refreshes: WordRing
   readonly outcomes: OutcomeRing
   readonly eventFd: number
   /** Ring positions with the times at which they were first seen. */
   readonly marks: Mark[]
-  told: boolean
+  reported: boolean
 }
 
 export type RingFeedOptions = {
@@ -65,7 +65,7 @@ export type RingFeedOptions = {
   readonly timeMs: () => number
   readonly lastBatch: (member: number) => { incarnation: number; number: number }
   /** Returns the cluster's bootstrap entry, or null once it has been applied. */
-  readonly birth: () => Uint8Array | null
+  readonly pendingBootstrapEntry: () => Uint8Array | null
 }
 
 export class RingFeed implements Feed<PendingRingBatch> {
@@ -73,7 +73,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   private readonly producers: readonly Producer[]
   private readonly writer = new BatchWriter(MAX_BATCH_BYTES)
   private readonly refreshBuffer = new Int32Array(MAX_REFRESHES_PER_PRODUCER)
-  readonly publishing = new Publishing()
+  readonly publications = new PublicationQueue()
   /** Batches handed to the member and not yet applied, ordered by batch number. */
   private readonly pending: PendingRingBatch[] = []
   private firstProducer = 0
@@ -83,28 +83,28 @@ export class RingFeed implements Feed<PendingRingBatch> {
    * Number of committed batches that contained changes. `answeredMs` sums the latency of each one's oldest
    * change.
    */
-  answeredBatches = 0
-  answeredMs = 0
+  committedBatches = 0
+  commitLatencySumMs = 0
   changes = 0
-  touches = 0
-  refused = 0
+  refreshes = 0
+  rejected = 0
   unknown = 0
 
   constructor(options: RingFeedOptions) {
     this.o = options
     this.producers = options.producers.map((p) => ({
       changes: new ChangeRing(p.changes),
-      touches: new WordRing(p.touches),
+      refreshes: new WordRing(p.refreshes),
       outcomes: new OutcomeRing(p.outcomes),
       eventFd: p.eventFd,
       marks: [],
-      told: false,
+      reported: false,
     }))
   }
 
   /** Returns true if changes are waiting. Refreshes do not count, because no client is waiting for them. */
-  waiting(): boolean {
-    return this.publishing.count > 0 || this.producers.some((p) => p.changes.available() > 0)
+  hasWaitingChanges(): boolean {
+    return this.publications.count > 0 || this.producers.some((p) => p.changes.available() > 0)
   }
 
   get relaxed(): boolean {
@@ -114,24 +114,24 @@ export class RingFeed implements Feed<PendingRingBatch> {
   /** True if no changes or refreshes are queued or in flight. */
   get idle(): boolean {
     return (
-      this.pending.length === 0 && !this.waiting() && this.producers.every((p) => p.touches.available() === 0)
+      this.pending.length === 0 && !this.hasWaitingChanges() && this.producers.every((p) => p.refreshes.available() === 0)
     )
   }
 
-  due(nowMs: number, lingerMs: number): number {
-    let changes = this.publishing.count
-    let touches = 0
+  nextDueMs(nowMs: number, lingerMs: number): number {
+    let changes = this.publications.count
+    let refreshes = 0
     for (const p of this.producers) {
       const waiting = p.changes.available()
       if (waiting > 0) this.mark(p, waiting, nowMs)
       changes += waiting
-      touches += p.touches.available()
+      refreshes += p.refreshes.available()
     }
-    if (changes >= FLUSH_CHANGES || touches >= FLUSH_REFRESHES) return nowMs
-    if (touches > 0 && this.refreshDueMs === Number.POSITIVE_INFINITY)
+    if (changes >= FLUSH_CHANGES || refreshes >= FLUSH_REFRESHES) return nowMs
+    if (refreshes > 0 && this.refreshDueMs === Number.POSITIVE_INFINITY)
       this.refreshDueMs = nowMs + MAX_REFRESH_DELAY_MS
     const lingerEndMs = changes > 0 ? this.lastMs + lingerMs : Number.POSITIVE_INFINITY
-    return Math.min(lingerEndMs, touches > 0 ? this.refreshDueMs : Number.POSITIVE_INFINITY)
+    return Math.min(lingerEndMs, refreshes > 0 ? this.refreshDueMs : Number.POSITIVE_INFINITY)
   }
 
   private mark(p: Producer, waiting: number, nowMs: number): void {
@@ -141,17 +141,17 @@ export class RingFeed implements Feed<PendingRingBatch> {
     else if (last?.tail !== tail) p.marks.push({ tail, ms: nowMs })
   }
 
-  next(number: number, nowMs: number): Fed<PendingRingBatch> | null {
+  next(number: number, nowMs: number): FeedBatch<PendingRingBatch> | null {
     const { writer, producers } = this
     const parts: Part[] = []
     writer.begin(this.o.member, this.o.incarnation, number)
     // Add refreshes first: they are small, and draining removes them from the ring, so they must fit.
-    producers.forEach(({ touches }, producer) => {
-      const taken = touches.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_PRODUCER)
-      if (taken > 0) this.touches += writer.addTouches(producer, this.refreshBuffer, taken)
+    producers.forEach(({ refreshes }, producer) => {
+      const taken = refreshes.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_PRODUCER)
+      if (taken > 0) this.refreshes += writer.addRefreshes(producer, this.refreshBuffer, taken)
     })
     // Rotate the starting producer, so that none starves when batches are full.
-    let sinceMs = Math.min(nowMs, this.publishing.sinceMs)
+    let sinceMs = Math.min(nowMs, this.publications.sinceMs)
     for (let i = 0; i < producers.length; i++) {
       const producer = (this.firstProducer + i) % producers.length
       const p = producers[producer]!
@@ -159,11 +159,11 @@ export class RingFeed implements Feed<PendingRingBatch> {
       const count = writer.addChanges(producer, p.changes, first, p.changes.available())
       if (count === 0) continue
       sinceMs = Math.min(sinceMs, p.marks[0]?.ms ?? nowMs)
-      this.take(p, count)
+      this.consume(p, count)
       this.changes += count
       parts.push({ producer, first, count })
     }
-    const published = this.publishing.addTo(writer)
+    const published = this.publications.addTo(writer)
     if (published.count > 0) {
       this.changes += published.count
       parts.push(published)
@@ -172,16 +172,16 @@ export class RingFeed implements Feed<PendingRingBatch> {
     this.lastMs = nowMs
     this.refreshDueMs = Number.POSITIVE_INFINITY
     if (writer.empty) return null
-    const content = { parts, sinceMs, told: this.o.relaxed }
+    const content = { parts, sinceMs, reported: this.o.relaxed }
     this.pending.push(content)
     if (this.o.relaxed) {
       this.push(content, APPLIED)
-      this.tell()
+      this.publishOutcomes()
     }
     return { section: writer.bytes(), content, sinceMs }
   }
 
-  private take(p: Producer, count: number): void {
+  private consume(p: Producer, count: number): void {
     p.changes.take(count)
     while (p.marks[0] !== undefined && ((p.marks[0].tail - p.changes.head) | 0) <= 0) p.marks.shift()
   }
@@ -193,7 +193,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   part(member: number, incarnation: number, producer: number, first: number, count: number): void {
     if (member !== this.o.member || incarnation !== this.o.incarnation) return
     // Batches are applied in order, so this part belongs to the oldest pending batch.
-    if (this.pending[0]?.told === false) this.queueOutcome(producer, first, count, APPLIED)
+    if (this.pending[0]?.reported === false) this.queueOutcome(producer, first, count, APPLIED)
   }
 
   /** Called when the state machine has applied a whole batch. */
@@ -201,44 +201,44 @@ export class RingFeed implements Feed<PendingRingBatch> {
     if (member !== this.o.member || incarnation !== this.o.incarnation) return
     const content = this.pending.shift()
     if (content === undefined || content.parts.length === 0) return
-    this.answeredBatches++
-    this.answeredMs += this.o.now() - content.sinceMs
+    this.committedBatches++
+    this.commitLatencySumMs += this.o.now() - content.sinceMs
   }
 
-  end(content: PendingRingBatch, outcome: 'applied' | 'refused' | 'unknown'): void {
-    if (!content.told) {
+  reportOutcome(content: PendingRingBatch, outcome: 'applied' | 'refused' | 'unknown'): void {
+    if (!content.reported) {
       const changes = this.push(content, OUTCOMES[outcome])
-      if (outcome === 'refused') this.refused += changes
+      if (outcome === 'refused') this.rejected += changes
       if (outcome === 'unknown') this.unknown += changes
     }
-    content.told = true
+    content.reported = true
     // A batch with an unknown outcome may still commit. Keep it, so that its parts are not reported a second
     // time.
     if (outcome !== 'unknown') this.pending.splice(this.pending.indexOf(content), 1)
   }
 
-  refuseWaiting(): number {
-    let changes = this.publishing.end('refused')
+  rejectWaiting(): number {
+    let changes = this.publications.resolveQueued('refused')
     this.producers.forEach((p, number) => {
       const count = p.changes.available()
       if (count > 0) {
         this.queueOutcome(number, p.changes.head, count, REFUSED)
-        this.take(p, count)
+        this.consume(p, count)
         changes += count
       }
-      while (p.touches.drain(this.refreshBuffer, 0, this.refreshBuffer.length) > 0);
+      while (p.refreshes.drain(this.refreshBuffer, 0, this.refreshBuffer.length) > 0);
     })
-    this.refused += changes
+    this.rejected += changes
     return changes
   }
 
   dropWaiting(beforeMs: number): number {
-    let changes = this.publishing.end('unknown', beforeMs)
+    let changes = this.publications.resolveQueued('unknown', beforeMs)
     this.producers.forEach((p, number) => {
       for (let m = p.marks[0]; m !== undefined && m.ms < beforeMs; m = p.marks[0]) {
         const count = (m.tail - p.changes.head) | 0
         this.queueOutcome(number, p.changes.head, count, UNKNOWN)
-        this.take(p, count)
+        this.consume(p, count)
         changes += count
       }
     })
@@ -247,26 +247,26 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 
   /** Publishes the queued outcomes and wakes sleeping front ends. */
-  tell(): void {
+  publishOutcomes(): void {
     for (const p of this.producers) {
-      if (!p.told) continue
-      p.told = false
+      if (!p.reported) continue
+      p.reported = false
       p.outcomes.publish()
-      if (!p.outcomes.takeSleeper()) continue
+      if (!p.outcomes.clearSleepFlag()) continue
       if (p.eventFd >= 0) writeSync(p.eventFd, ONE)
       else Atomics.notify(p.outcomes.control, SLEEPING)
     }
   }
 
-  entry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
+  encodeEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
     return batchEntry(timeMs, sections)
   }
 
-  first(): Uint8Array | null {
-    return this.o.birth()
+  bootstrapEntry(): Uint8Array | null {
+    return this.o.pendingBootstrapEntry()
   }
 
-  fits(section: Uint8Array, member: number, incarnation: number, number: number): boolean {
+  isValidSection(section: Uint8Array, member: number, incarnation: number, number: number): boolean {
     return validateSection(section, member, incarnation, number) === null
   }
 
@@ -289,17 +289,17 @@ export class RingFeed implements Feed<PendingRingBatch> {
 
   private queueOutcome(producer: number, first: number, count: number, outcome: Outcome): void {
     if (producer === PUBLISHER) {
-      this.publishing.say(first, count, outcome)
+      this.publications.resolve(first, count, outcome)
       return
     }
     const p = this.producers[producer]!
     if (!p.outcomes.push(first, count, outcome))
       throw new Error(`the outcome ring of producer ${producer} is full`)
-    p.told = true
+    p.reported = true
   }
 }
 
-const OUTCOMES = { applied: APPLIED, refused: REFUSED, unknown: UNKNOWN } as const
+const OUTCOMES = { applied: APPLIED, rejected: REFUSED, unknown: UNKNOWN } as const
 /** Index of the word in an outcome ring's control block on which a front end sleeps. */
 const SLEEPING = 32
 const ONE = new Uint8Array(new BigUint64Array([1n]).buffer)

@@ -3,14 +3,14 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import { type Frame, RELAY } from '../../transport/frames/frame.ts'
-import type { FromMembers, ToMember } from '../../../threads/relay.ts'
+import type { RelayEvent, OutgoingRelay } from '../../../threads/relay.ts'
 import type { Network } from '../common/network.ts'
 
-export class Relaying {
+export class WebSocketRelay {
   private readonly port: MessagePort | undefined
   private readonly network: Network | null
   /** The reachable members at the last check, serialized to detect changes. */
-  private reached = ''
+  private lastReachable = ''
 
   /** `port` is undefined if there is no WebSocket front end. */
   constructor(
@@ -21,28 +21,28 @@ export class Relaying {
     this.port = port
     this.network = network
     this.post({ kind: 'self', ...self })
-    port?.on('message', ({ to, body }: ToMember) => network?.transport.relay(to, body))
+    port?.on('message', ({ to, body }: OutgoingRelay) => network?.transport.relay(to, body))
     // The port must not keep this thread alive.
     port?.unref()
   }
 
-  private post(message: FromMembers): void {
+  private post(message: RelayEvent): void {
     this.port?.postMessage(message)
   }
 
   /** Passes a relay frame to the front end. Returns false for other kinds of frame. */
-  take(frame: Frame): boolean {
+  receive(frame: Frame): boolean {
     if (frame.kind !== RELAY) return false
     this.post({ kind: 'relay', from: frame.from, body: Uint8Array.from(frame.body) })
     return true
   }
 
   /** Notifies the front end if the set of reachable members has changed. Called several times per second. */
-  look(): void {
-    const members = this.network?.transport.relayed() ?? []
+  checkForChanges(): void {
+    const members = this.network?.transport.relayTargets() ?? []
     const now = members.join()
-    if (now === this.reached) return
-    this.reached = now
+    if (now === this.lastReachable) return
+    this.lastReachable = now
     this.post({ kind: 'reach', members })
   }
 }

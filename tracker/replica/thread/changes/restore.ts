@@ -6,8 +6,8 @@ import { randomBytes } from 'node:crypto'
 import { describeFileError } from '@skep/cli/errors.ts'
 import type { LogStore } from '../../log/log.ts'
 import { memberIdOf } from '../../membership/bootstrap/decide.ts'
-import { BootstrapError, type Load } from '../../membership/bootstrap/flow.ts'
-import { checkExport, readFilePieces, restoreExport } from '../../snapshot/export.ts'
+import { BootstrapError, type RestoreStep } from '../../membership/bootstrap/flow.ts'
+import { checkExport, readFilePieces, restoreBackup } from '../../snapshot/export.ts'
 import type { BootstrapRecord } from '../../../swarm/entries/entry.ts'
 import type { Limits } from '../../../swarm/table/layout.ts'
 import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
@@ -18,14 +18,14 @@ import type { ReplicaOptions } from '../common/messages.ts'
  * Creates the restore step for `file`. The callback returns the reason why a table with the given limits does
  * not fit, or null if it fits.
  */
-export function loadOf(
+export function createRestoreStep(
   file: string,
   { name, cluster }: Pick<ReplicaOptions, 'name' | 'cluster'>,
   log: LogStore,
   capacityError: (limits: Limits) => string | null,
-): Load {
+): RestoreStep {
   const pieces = () => readFilePieces(file)
-  const begin: Load['begin'] = async () => {
+  const begin: RestoreStep['begin'] = async () => {
     const header = await checkExport(pieces()).catch((error: unknown) => {
       throw new BootstrapError(`--restore-from ${file}: ${describeFileError(error)}`)
     })
@@ -33,8 +33,8 @@ export function loadOf(
     if (tooLarge !== null) throw new BootstrapError(`--restore-from ${file}: ${tooLarge}`)
     const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
     const memberId = memberIdOf(words[11]!, words[12]!)
-    const own = { log, name, address: cluster?.address ?? '', memberId, pieces, level: MAX_CLUSTER_VERSION }
-    return await restoreExport({ ...newRestoredIdentity(words, MAX_CLUSTER_VERSION), ...own })
+    const own = { log, name, address: cluster?.address ?? '', memberId, pieces, clusterVersion: MAX_CLUSTER_VERSION }
+    return await restoreBackup({ ...newRestoredIdentity(words, MAX_CLUSTER_VERSION), ...own })
   }
   return { file, begin }
 }

@@ -13,8 +13,8 @@ import type { MembershipReply } from '../../membership/controller.ts'
 import type { MembershipRequest } from '../../membership/requests.ts'
 import type { TransferStatus } from '../../snapshot/transfer.ts'
 import type { Pem } from '../../transport/auth/certificates.ts'
-import type { Fault, RefusedDial } from '../../transport/frames/types.ts'
-import type { Published } from './publishing.ts'
+import type { Fault, RejectedConnectionRecord } from '../../transport/frames/types.ts'
+import type { PublishOutcome } from './publishing.ts'
 
 export type ReplicaOptions = {
   readonly dataDir: string
@@ -30,7 +30,7 @@ export type ReplicaOptions = {
   /** Backup file from which to bootstrap a new cluster. */
   readonly restoreFrom?: string | null
   /** Bootstrap settings for a new cluster. An existing cluster uses those in its log. */
-  readonly birthSettings: Settings
+  readonly bootstrapSettings: Settings
   readonly control: SharedArrayBuffer
   /** The front ends' ring buffers. A producer's array index identifies it in the log's batches. */
   readonly producers: readonly ProducerBuffers[]
@@ -75,7 +75,7 @@ export type ClusterOptions = {
   /** `--join`: addresses of members of a running cluster, or null to bootstrap a new one. */
   readonly join: readonly string[] | null
   /** Addresses from `--peers-file`, or null if there is none. Updates arrive as commands. */
-  readonly introducers?: readonly string[] | null
+  readonly seedAddresses?: readonly string[] | null
   /** If true, joins as a permanent learner. */
   readonly learner: boolean
   /**
@@ -87,13 +87,13 @@ export type ClusterOptions = {
   readonly networkKeys: readonly string[]
   readonly keepaliveMs: number
   /** Number of missed keepalives (heartbeats) after which the leader is considered dead. */
-  readonly missed: number
+  readonly maxMissedKeepalives: number
   /**
    * Learners are promoted automatically up to this many voters. If `promotes` is false, they are promoted
    * only on request.
    */
   readonly maxVoters: number
-  readonly promotes: boolean
+  readonly autoPromote: boolean
   /** If true, leadership moves to the caught-up member with the highest number (`--id`). */
   readonly preferHighest: boolean
   /** `--allow-faults`. */
@@ -117,12 +117,12 @@ export type MemberStatus = {
   /** Raft progress state: probe, replicate or snapshot. '' unless this replica is the leader. */
   readonly progress: string
   /** Time since the last frame from the member, or null if none has arrived. */
-  readonly heardMsAgo: number | null
+  readonly msSinceContact: number | null
   /** True if the member reports that its disk writes fail. */
-  readonly diskFails: boolean
-  readonly level: number
+  readonly diskFailing: boolean
+  readonly clusterVersion: number
   /** The member's incarnation that this replica accepts as current, or 0 if none is recorded. */
-  readonly start: number
+  readonly incarnation: number
   /**
    * This and the next four fields come from the member's status report, about a second old. They are null or
    * '' before the first report.
@@ -135,8 +135,8 @@ export type MemberStatus = {
   /** ID of the voter with the same name that this learner replaces, or 0 for none. */
   readonly replaces: number
   /** Connection state: connected, connecting, dialing, refused or cut. '' for this replica itself. */
-  readonly way: string
-  readonly wayDetail: string
+  readonly connectionState: string
+  readonly connectionDetail: string
   readonly queuedBytes: number
   readonly rttMs: number | null
   readonly sentBytes: number
@@ -150,7 +150,7 @@ export type TimelineEvent = Omit<ClusterEvent, 'atMs'> & {
   readonly at: string
   readonly name: string
   /** Number of the member that the event concerns, as in MemberStatus. */
-  readonly called: number
+  readonly memberNumber: number
 }
 
 export type ReplicaStatus = {
@@ -166,32 +166,32 @@ export type ReplicaStatus = {
    * The cluster version (see swarm/level.ts). `raise` is the version to upgrade to now, or 0 with an optional
    * reason.
    */
-  readonly level: number
-  readonly raise: VersionUpgrade
+  readonly clusterVersion: number
+  readonly versionUpgrade: VersionUpgrade
   /** True while the cluster is in a joint configuration. */
   readonly joint: boolean
   /** True while a membership change is in progress, either joint or requested on this replica. */
-  readonly changing: boolean
+  readonly isChanging: boolean
   readonly draining: boolean
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   readonly removed: string
   readonly transfers: readonly TransferStatus[]
-  readonly refusedDials: readonly RefusedDial[]
+  readonly rejectedConnections: readonly RejectedConnectionRecord[]
   /** Name of the active network key, or '' for a standalone replica. */
   readonly networkKey: string
   /** The reason why this replica's number differs from `--id`. '' if it matches or none was given. */
-  readonly otherNumber: string
+  readonly numberConflict: string
   /** Members that advertise an address other than the one in the directory. */
   readonly moved: readonly { readonly name: string; readonly address: string }[]
   /**
    * Number of connections rejected since startup because they came from a stale or duplicate copy of a
    * member.
    */
-  readonly refusedLives: number
+  readonly rejectedIncarnations: number
   /** The reason for the last such rejection, or '' if there was none. */
-  readonly refusedLife: string
+  readonly lastIncarnationRejection: string
   /** What the next membership change is waiting for, or '' if nothing. */
-  readonly awaits: string
+  readonly pendingReason: string
   readonly commit: number
   readonly applied: number
   readonly firstIndex: number
@@ -209,9 +209,9 @@ export type ReplicaStatus = {
   /** Time left on the lease unless it is renewed. Infinity for a single replica. */
   readonly leaseMs: number
   /** True if changes are rejected because no majority can write to disk. */
-  readonly refusing: boolean
+  readonly rejectingChanges: boolean
   /** True if the machine crashed since the last clean stop while running with `--fsync interval`. */
-  readonly unclean: boolean
+  readonly uncleanShutdown: boolean
   /**
    * Number of loop iterations that did work. `syncs` counts log writes, and `syncMs` holds their durations.
    */
@@ -222,10 +222,10 @@ export type ReplicaStatus = {
    * Number of committed batches that contained changes. `answeredMs` sums the latency of each one's oldest
    * change.
    */
-  readonly answeredBatches: number
-  readonly answeredMs: number
+  readonly committedBatches: number
+  readonly commitLatencySumMs: number
   readonly changes: number
-  readonly touches: number
+  readonly refreshes: number
   readonly refused: number
   readonly unknown: number
   readonly appliedEntries: number
@@ -233,22 +233,22 @@ export type ReplicaStatus = {
   /** Counts of this replica's batches that were forwarded to a leader, resent, and rejected by a leader. */
   readonly forwardedBatches: number
   readonly resentBatches: number
-  readonly refusedBatches: number
+  readonly rejectedBatches: number
   /**
    * As leader: counts of followers' sections that were proposed, rejected, received too early, and malformed.
    */
-  readonly joinedSections: number
-  readonly refusedSections: number
+  readonly proposedSections: number
+  readonly rejectedSections: number
   readonly earlySections: number
   readonly malformedSections: number
   readonly campaigns: number
   /**
    * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
    */
-  readonly unheardVotes: number
+  readonly ignoredVoteRequests: number
   readonly badMessages: number
   /** Number of commit notifications that were piggybacked on another frame. */
-  readonly joinedNotices: number
+  readonly mergedCommitNotifications: number
   readonly incarnation: number
   /** Cluster time in milliseconds. */
   readonly timeMs: number
@@ -276,7 +276,7 @@ export type FailureKind =
 export type StartedBackup = { readonly id: string; readonly index: number; readonly totalBytes: number }
 
 /** A fault to inject into this replica. It ends after `forMs`, or immediately if that is 0. */
-export type OwnFault =
+export type LocalFault =
   /** Blocks the replica thread. */
   | { readonly kind: 'pause'; readonly forMs: number }
   /** Delays each log write by `delayMs`. */
@@ -292,15 +292,15 @@ export type ReplicaCommandBody =
   | { readonly kind: 'members'; readonly request: MembershipRequest }
   | { readonly kind: 'events'; readonly since: number }
   /** Adds an audit entry to the event log. */
-  | { readonly kind: 'note'; readonly detail: string; readonly everywhere: boolean }
+  | { readonly kind: 'note'; readonly detail: string; readonly replicate: boolean }
   | { readonly kind: 'fault'; readonly member: number; readonly fault: Fault | null }
-  | { readonly kind: 'own fault'; readonly fault: OwnFault }
+  | { readonly kind: 'own fault'; readonly fault: LocalFault }
   | { readonly kind: 'drain'; readonly on: boolean }
-  | { readonly kind: 'save' }
-  | { readonly kind: 'piece'; readonly id: string }
-  | { readonly kind: 'unsave'; readonly id: string }
+  | { readonly kind: 'backup' }
+  | { readonly kind: 'backupChunk'; readonly id: string }
+  | { readonly kind: 'endBackup'; readonly id: string }
   | { readonly kind: 'keys'; readonly keys: readonly string[] }
-  | { readonly kind: 'introducers'; readonly introducers: readonly string[] }
+  | { readonly kind: 'seedAddresses'; readonly seedAddresses: readonly string[] }
   | { readonly kind: 'certificates'; readonly pem: Pem }
   | { readonly kind: 'stop'; readonly purge: boolean }
 
@@ -310,18 +310,18 @@ export type ReplicaResponses = {
   readonly snapshot: number
   readonly propose: Outcome
   /** 'early' means that the cluster version does not support publications yet. */
-  readonly publish: Published | 'early'
+  readonly publish: PublishOutcome | 'early'
   readonly members: MembershipReply
   readonly events: readonly TimelineEvent[]
   readonly note: undefined
   readonly fault: boolean
   readonly 'own fault': boolean
   readonly drain: string
-  readonly save: StartedBackup
-  readonly piece: Uint8Array | null
-  readonly unsave: undefined
+  readonly backup: StartedBackup
+  readonly backupChunk: Uint8Array | null
+  readonly endBackup: undefined
   readonly keys: undefined
-  readonly introducers: undefined
+  readonly seedAddresses: undefined
   readonly certificates: undefined
   readonly stop: undefined
 }
@@ -332,15 +332,15 @@ export type ReplicaCommand = ReplicaCommandBody & { readonly number: number }
 export type ReplicaThreadEvent =
   | { readonly kind: 'open'; readonly store: StoreBuffers }
   | { readonly kind: 'serving' }
-  | { readonly kind: 'note'; readonly sentence: string }
-  | { readonly kind: 'removed'; readonly sentence: string }
+  | { readonly kind: 'note'; readonly message: string }
+  | { readonly kind: 'removed'; readonly message: string }
   /** The reason why another member rejects this incarnation, or '' once one accepts it. */
-  | { readonly kind: 'unwelcome'; readonly sentence: string }
+  | { readonly kind: 'incarnationRejected'; readonly message: string }
   | {
       readonly kind: 'failed'
       readonly failure: FailureKind
       readonly message: string
       readonly stack?: string
     }
-  | { readonly kind: 'answer'; readonly number: number; readonly value: unknown }
+  | { readonly kind: 'response'; readonly number: number; readonly value: unknown }
   | { readonly kind: 'error'; readonly number: number; readonly message: string }

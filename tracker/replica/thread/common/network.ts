@@ -22,7 +22,7 @@ import {
   type Fault,
   type Peer,
   type Receiver,
-  type Self,
+  type LocalIdentity,
   type StreamBegin,
   type StreamSink,
 } from '../../transport/frames/types.ts'
@@ -37,17 +37,17 @@ export type NetworkHandler = {
   admit(hello: Hello, rival: CompetingIncarnation | null): Rejection | null
   connected(member: number): void
   started(member: number): void
-  refused(member: number, refusal: Rejection): void
+  refused(member: number, rejection: Rejection): void
   stream(begin: StreamBegin): StreamSink | Rejection
-  question(question: Uint8Array): Promise<Uint8Array>
+  onQuery(query: Uint8Array): Promise<Uint8Array>
   /** Reports that a member, possibly this one, has an address other than the one in the directory. */
   moved?(message: string): void
   /** Returns whether the incarnation that advertised an address can be trusted. */
-  standing?(advertised: AdvertisedAddress): IncarnationState
+  incarnationState?(advertised: AdvertisedAddress): IncarnationState
   /** Returns the leader's ID, or 0 if it is unknown. */
   leader?(): number
   /** Returns true once the entries that were in the log at startup are applied. */
-  settled?(): boolean
+  isReplayDone?(): boolean
 }
 
 /** Interval between searches for disconnected members. */
@@ -55,15 +55,15 @@ const SEARCH_INTERVAL_MS = 5000
 
 const NOT_A_MEMBER_YET: Rejection = {
   code: 'no cluster yet',
-  sentence: 'this replica is not a cluster member yet',
+  message: 'this replica is not a cluster member yet',
 }
 
 export class Network {
   private readonly options: ClusterOptions
   private readonly security: Credentials
-  private readonly introducers: () => readonly string[]
-  private readonly self: Self
-  private identified = { clusterId: '', id: 0 }
+  private readonly seedAddresses: () => readonly string[]
+  private readonly self: LocalIdentity
+  private identity = { clusterId: '', id: 0 }
   private handler: NetworkHandler
   private incarnation = 0
   private unreported = false
@@ -71,7 +71,7 @@ export class Network {
   private readonly lastReported = new Map<number, string>()
   private readonly unknownMembers = new UnknownMembers()
   private readonly advertisedAddresses = new AdvertisedAddresses(
-    (advertised) => this.handler.standing?.(advertised) ?? 'open',
+    (advertised) => this.handler.incarnationState?.(advertised) ?? 'unconfirmed',
   )
   /** The moved members at the last check, serialized to detect changes. */
   private lastMoved = ''
@@ -79,7 +79,7 @@ export class Network {
   /** Addresses from the peers file at which members were found, by member ID. */
   private readonly discovered = new Map<number, string>()
   private lastSearchMs = Number.NEGATIVE_INFINITY
-  private followed: { readonly directory: Directory; readonly id: number } | null = null
+  private membership: { readonly directory: Directory; readonly id: number } | null = null
   readonly transport: TcpTransport
 
   /**
@@ -90,14 +90,14 @@ export class Network {
     options: ClusterOptions,
     security: Credentials,
     name: string,
-    level: number,
-    question: (bytes: Uint8Array) => Promise<Uint8Array>,
-    introducers: () => readonly string[],
+    clusterVersion: number,
+    query: (bytes: Uint8Array) => Promise<Uint8Array>,
+    seedAddresses: () => readonly string[],
   ) {
     this.options = options
-    this.introducers = introducers
+    this.seedAddresses = seedAddresses
     this.security = security
-    this.self = { clusterId: '', id: 0, name, address: options.address, level, incarnation: 0 }
+    this.self = { clusterId: '', id: 0, name, address: options.address, maxClusterVersion: clusterVersion, incarnation: 0 }
     this.handler = {
       frame: () => {},
       received: () => {},
@@ -107,7 +107,7 @@ export class Network {
       started: () => {},
       refused: () => {},
       stream: () => NOT_A_MEMBER_YET,
-      question,
+      onQuery: query,
     }
     this.transport = new TcpTransport({
       self: this.self,
@@ -117,7 +117,7 @@ export class Network {
       now: monotonicMs,
       random: () => randomBytes(4).readUInt32LE() / 2 ** 32,
       keepaliveMs: options.keepaliveMs,
-      missed: options.missed,
+      maxMissedKeepalives: options.maxMissedKeepalives,
     })
   }
 
@@ -132,31 +132,31 @@ export class Network {
       },
       down: () => {},
       started: (member) => this.handler.started(member),
-      refused: (member, refusal) => this.handler.refused(member, refusal),
+      rejected: (member, rejection) => this.handler.refused(member, rejection),
       changed: () => {},
-      turnedAway: () => {},
+      onIncomingRejected: () => {},
       stream: (begin) => this.handler.stream(begin),
-      question: (question) => this.handler.question(question),
+      onQuery: (query) => this.handler.onQuery(query),
     }
   }
 
   /** Attaches the member, which receives all network events from now on. */
-  serve(clusterId: string, id: number, life: IncarnationInfo, handler: NetworkHandler): void {
+  serve(clusterId: string, id: number, incarnationInfo: IncarnationInfo, handler: NetworkHandler): void {
     this.handler = handler
-    this.incarnation = life.incarnation
-    this.nonce = life.nonce
-    this.identified = { clusterId, id }
-    this.transport.identify({ ...this.self, clusterId, id, incarnation: life.incarnation, life })
+    this.incarnation = incarnationInfo.incarnation
+    this.nonce = incarnationInfo.nonce
+    this.identity = { clusterId, id }
+    this.transport.identify({ ...this.self, clusterId, id, incarnation: incarnationInfo.incarnation, incarnationInfo })
   }
 
   /** Updates the peers to connect to from the member directory. */
-  follow(directory: Directory, id: number): void {
-    const before = this.followed?.directory
-    this.followed = { directory, id }
-    if (before !== undefined && this.handler.settled?.() === true)
+  setDirectory(directory: Directory, id: number): void {
+    const before = this.membership?.directory
+    this.membership = { directory, id }
+    if (before !== undefined && this.handler.isReplayDone?.() === true)
       this.reportCommittedMoves(before, directory)
     const { incarnation, nonce } = this
-    this.hear({ id, address: this.options.address, incarnation, nonce })
+    this.recordAddress({ id, address: this.options.address, incarnation, nonce })
     this.dial()
   }
 
@@ -170,63 +170,63 @@ export class Network {
   }
 
   private dial(): void {
-    if (this.followed === null) return
-    const { directory, id } = this.followed
-    const moved = new Map(this.dialled().map((m) => [m.id, m.address]))
+    if (this.membership === null) return
+    const { directory, id } = this.membership
+    const moved = new Map(this.addressesToDial().map((m) => [m.id, m.address]))
     const named = new Map(this.options.initialMembers.map((m) => [m.name, m.address]))
     const peers = this.unknownMembers.peers(directory, id).map((peer): Peer => {
-      const elsewhere = addressOf(
+      const alternativeAddress = addressOf(
         moved.get(peer.id) ?? this.discovered.get(peer.id) ?? named.get(peer.name) ?? '',
       )
-      return elsewhere === null ? peer : { ...peer, elsewhere }
+      return alternativeAddress === null ? peer : { ...peer, alternativeAddress }
     })
     this.transport.setPeers(peers.slice(0, MAX_PEERS))
   }
 
   /** Returns the members whose advertised or observed address differs from the directory. */
   moved(): readonly AdvertisedAddress[] {
-    const { followed, handler: behind } = this
-    return followed === null ? [] : this.advertisedAddresses.moved(followed.directory, behind.leader?.() ?? 0)
+    const { membership, handler } = this
+    return membership === null ? [] : this.advertisedAddresses.changed(membership.directory, handler.leader?.() ?? 0)
   }
 
-  private dialled(): readonly AdvertisedAddress[] {
-    const { followed, handler: behind } = this
-    return followed === null
+  private addressesToDial(): readonly AdvertisedAddress[] {
+    const { membership, handler } = this
+    return membership === null
       ? []
-      : this.advertisedAddresses.dialled(followed.directory, behind.leader?.() ?? 0)
+      : this.advertisedAddresses.toDial(membership.directory, handler.leader?.() ?? 0)
   }
 
   /** Records a member's address, as advertised by itself or observed by another member. */
-  hear(advertised: AdvertisedAddress): void {
-    const { followed } = this
-    if (followed === null) return
-    this.advertisedAddresses.hear(followed.directory, advertised)
-    this.look()
+  recordAddress(advertised: AdvertisedAddress): void {
+    const { membership } = this
+    if (membership === null) return
+    this.advertisedAddresses.record(membership.directory, advertised)
+    this.checkForChanges()
   }
 
   /**
    * Checks for moved members and redials them. Also called periodically, because an incarnation may have been
    * confirmed or the leader lost.
    */
-  look(): void {
-    const now = [this.moved(), this.dialled()]
+  checkForChanges(): void {
+    const now = [this.moved(), this.addressesToDial()]
       .map((some) => some.map((m) => `${m.id} ${m.address}`).join())
       .join(';')
     if (now === this.lastMoved) return
     this.lastMoved = now
     this.unreported = true
-    this.note()
+    this.reportMoves()
     this.dial()
   }
 
   /** Looks for disconnected members by asking each address in the peers file for its identity. */
-  async seek(nowMs: number): Promise<void> {
-    if (nowMs < this.lastSearchMs + SEARCH_INTERVAL_MS || this.introducers().length === 0) return
+  async searchForMembers(nowMs: number): Promise<void> {
+    if (nowMs < this.lastSearchMs + SEARCH_INTERVAL_MS || this.seedAddresses().length === 0) return
     this.lastSearchMs = nowMs
-    if (this.transport.status().every((way) => way.state === 'connected' || way.state === 'cut')) return
-    const { clusterId, id: self } = this.identified
+    if (this.transport.status().every((route) => route.state === 'connected' || route.state === 'cut')) return
+    const { clusterId, id: self } = this.identity
     const queryOptions = this.queryOptions()
-    const found = this.introducers().map(async (address) => {
+    const found = this.seedAddresses().map(async (address) => {
       const to = addressOf(address)
       if (to === null || address === this.options.address) return
       const response = await queryIdentity(to, queryOptions)
@@ -239,29 +239,29 @@ export class Network {
 
   private queryOptions(): ReplicaQueryOptions {
     const { security, self } = this
-    const untrusted: ReplicaQueryOptions['untrusted'] = (failure, way) =>
-      this.transport.untrusted(failure, way, '')
-    return { security, now: monotonicMs, name: self.name, untrusted }
+    const onUntrusted: ReplicaQueryOptions['onUntrusted'] = (failure, route) =>
+      this.transport.onUntrusted(failure, route, '')
+    return { security, now: monotonicMs, name: self.name, onUntrusted }
   }
 
   private admit(hello: Hello, rival: CompetingIncarnation | null): Rejection | null {
-    const refusal = this.handler.admit(hello, rival)
-    const { followed } = this
-    if (refusal !== null || followed === null) return refusal
-    if (this.unknownMembers.came(followed.directory, hello)) this.dial()
-    const { from: id, address = '', incarnation, life } = hello
-    this.hear({ id, address, incarnation, seen: true, ...(life === undefined ? {} : { nonce: life.nonce }) })
+    const rejection = this.handler.admit(hello, rival)
+    const { membership } = this
+    if (rejection !== null || membership === null) return rejection
+    if (this.unknownMembers.recordConnection(membership.directory, hello)) this.dial()
+    const { from: id, address = '', incarnation, life: incarnationInfo } = hello
+    this.recordAddress({ id, address, incarnation, seen: true, ...(incarnationInfo === undefined ? {} : { nonce: incarnationInfo.nonce }) })
     return null
   }
 
   /** Reports moved members, once the log has been replayed and the directory is current. */
-  note(): void {
-    const { followed } = this
-    if (!this.unreported || followed === null || this.handler.settled?.() !== true) return
+  reportMoves(): void {
+    const { membership } = this
+    if (!this.unreported || membership === null || this.handler.isReplayDone?.() !== true) return
     this.unreported = false
     for (const { id, address } of this.moved()) {
-      const was = followed.directory.members.find((m) => m.id === id)!.address
-      const message = `${nameOf(followed.directory, id)} moved to ${address}; its recorded address is still ${was || 'unknown'}`
+      const was = membership.directory.members.find((m) => m.id === id)!.address
+      const message = `${nameOf(membership.directory, id)} moved to ${address}; its recorded address is still ${was || 'unknown'}`
       if (this.lastReported.get(id) !== message) this.handler.moved?.(message)
       this.lastReported.set(id, message)
     }
@@ -273,10 +273,10 @@ export class Network {
   }
 
   /** Sends one query to the replica at `address` (`host:port`) and returns the response. */
-  ask(address: string, question: Uint8Array): Promise<Uint8Array> {
+  query(address: string, query: Uint8Array): Promise<Uint8Array> {
     const to = addressOf(address)
     if (to === null) return Promise.reject(new Error(`invalid replica address "${address}": expected host:port`))
-    return queryReplica(to, question, this.queryOptions())
+    return queryReplica(to, query, this.queryOptions())
   }
 
   /** Injects a network fault. Returns false if the member is unknown or fault injection is disabled. */

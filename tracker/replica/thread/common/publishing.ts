@@ -9,16 +9,16 @@ export const PUBLISHER = 0xffff
 /** Maximum number of publications that are queued or in flight. */
 const MAX_PENDING_PUBLICATIONS = 1024
 
-export type Published = 'applied' | 'refused' | 'unknown'
+export type PublishOutcome = 'applied' | 'refused' | 'unknown'
 type Waiting = {
   readonly record: Int32Array
   readonly sinceMs: number
-  readonly done: (result: Published) => void
+  readonly done: (result: PublishOutcome) => void
 }
 
 const OUTCOME_NAMES = { [APPLIED]: 'applied', [REFUSED]: 'refused', [UNKNOWN]: 'unknown' } as const
 
-export class Publishing {
+export class PublicationQueue {
   private waiting: Waiting[] = []
   /** Sequence number of the oldest queued publication. Wraps around as an int32. */
   private first = 0
@@ -28,7 +28,7 @@ export class Publishing {
    * Queues a publication and resolves with its outcome. Resolves with 'refused' immediately if the queue is
    * full.
    */
-  add(record: Int32Array, nowMs: number): Promise<Published> {
+  add(record: Int32Array, nowMs: number): Promise<PublishOutcome> {
     if (this.waiting.length + this.sent.size >= MAX_PENDING_PUBLICATIONS) return Promise.resolve('refused')
     return new Promise((done) => this.waiting.push({ record, sinceMs: nowMs, done }))
   }
@@ -53,7 +53,7 @@ export class Publishing {
   }
 
   /** Resolves in-flight publications with their outcome. */
-  say(first: number, count: number, outcome: Outcome): void {
+  resolve(first: number, count: number, outcome: Outcome): void {
     for (let n = 0; n < count; n++) {
       this.sent.get((first + n) | 0)?.done(OUTCOME_NAMES[outcome])
       this.sent.delete((first + n) | 0)
@@ -61,7 +61,7 @@ export class Publishing {
   }
 
   /** Resolves and removes the queued publications that arrived before `beforeMs`. Returns their number. */
-  end(result: Published, beforeMs = Number.POSITIVE_INFINITY): number {
+  resolveQueued(result: PublishOutcome, beforeMs = Number.POSITIVE_INFINITY): number {
     const count = this.waiting.filter(({ sinceMs }) => sinceMs < beforeMs).length
     for (const { done } of this.waiting.slice(0, count)) done(result)
     this.drop(count)

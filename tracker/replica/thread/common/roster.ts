@@ -2,18 +2,18 @@
 
 import { nameOf } from '../../directory/directory.ts'
 import type { MembersMachine } from '../../directory/members-machine.ts'
-import { byNaturalName, NUMBERS_FROM, numbersOf } from '../../directory/numbers.ts'
+import { byNaturalName, MEMBER_NUMBERS_MIN_VERSION, numbersOf } from '../../directory/numbers.ts'
 
 export type RosterOptions = {
   readonly members: Pick<MembersMachine, 'directory'>
   readonly draining: (id: number) => boolean
   /** Returns the cluster version as applied on this member. */
-  readonly level: () => number
+  readonly clusterVersion: () => number
   /**
    * The configured number of a standalone replica, or 0 in a cluster, where the members agree on their
    * numbers.
    */
-  readonly alone: number
+  readonly standaloneNumber: number
 }
 
 export class Roster {
@@ -23,11 +23,11 @@ export class Roster {
 
   constructor(options: RosterOptions) {
     this.o = options
-    this.rank()
+    this.refresh()
   }
 
   /** Recomputes the order and numbers. Call it after the directory changes. */
-  rank(): void {
+  refresh(): void {
     const { members } = this.o.members.directory
     this.order = new Map([...members].sort(byNaturalName).map((m, i) => [m.name, i]))
     this.numbers = numbersOf(members)
@@ -39,7 +39,7 @@ export class Roster {
    */
   preference(id: number): number {
     if (this.o.draining(id)) return -1
-    if (this.o.level() >= NUMBERS_FROM) return this.numberOf(id)
+    if (this.o.clusterVersion() >= MEMBER_NUMBERS_MIN_VERSION) return this.numberOf(id)
     return this.order.get(this.nameOf(id)) ?? -1
   }
 
@@ -50,6 +50,6 @@ export class Roster {
 
   /** Returns a member's number, or 0 if the member is removed or not known yet. */
   numberOf(id: number): number {
-    return this.o.alone || (this.numbers.get(id) ?? 0)
+    return this.o.standaloneNumber || (this.numbers.get(id) ?? 0)
   }
 }

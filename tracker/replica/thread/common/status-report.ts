@@ -40,16 +40,16 @@ export type MemberReport = {
 
 /** Encodes a report as the body of a KEEPALIVE frame. */
 const encodeReport = (report: MemberReport): Uint8Array =>
-  new TextEncoder().encode(JSON.stringify({ v: 1, ...report, lives: report.lives.map(packed) }))
+  new TextEncoder().encode(JSON.stringify({ v: 1, ...report, lives: report.lives.map(packIncarnation) }))
 
 /** Encodes an incarnation as an array to save space, because every report lists every member. */
-const packed = ({ id, nonce, incarnation, batch }: KnownIncarnation): unknown => [
+const packIncarnation = ({ id, nonce, incarnation, batch }: KnownIncarnation): unknown => [
   id,
   nonce,
   incarnation,
   batch,
 ]
-const unpacked = (value: unknown): unknown => {
+const unpackIncarnation = (value: unknown): unknown => {
   const [id, nonce, incarnation, batch] = Array.isArray(value) ? value : []
   return { id, nonce, incarnation, batch }
 }
@@ -59,7 +59,7 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
   if (body.length === 0 || body.length > MAX_REPORT_BYTES) return null
   try {
     const n = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body)) as Record<string, unknown>
-    const whole = (key: string): number => {
+    const count = (key: string): number => {
       const value = n[key]
       return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0 ? value : 0
     }
@@ -67,16 +67,16 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
     if (n?.v !== 1) return null
     return {
       version: text('version'),
-      applied: whole('applied'),
-      diskBytes: whole('diskBytes'),
+      applied: count('applied'),
+      diskBytes: count('diskBytes'),
       control: text('control'),
       draining: n.draining === true,
-      agrees: whole('agrees'),
-      number: Math.min(whole('number'), MAX_MEMBER_NUMBER),
+      agrees: count('agrees'),
+      number: Math.min(count('number'), MAX_MEMBER_NUMBER),
       met: parseObservedAddresses(n.met),
-      movedTerm: whole('movedTerm'),
-      movedTo: whole('movedTo'),
-      lives: parseIncarnations(Array.isArray(n.lives) ? n.lives.map(unpacked) : []),
+      movedTerm: count('movedTerm'),
+      movedTo: count('movedTo'),
+      lives: parseIncarnations(Array.isArray(n.lives) ? n.lives.map(unpackIncarnation) : []),
     }
   } catch {
     return null
@@ -87,8 +87,8 @@ const parseObservedAddresses = (value: unknown): AdvertisedAddress[] =>
   (Array.isArray(value) ? value.slice(0, MAX_OBSERVED_ADDRESSES) : []).flatMap(
     (m: Partial<AdvertisedAddress> | null) => {
       const { id, address, incarnation, nonce } = m ?? {}
-      const whole = Number.isSafeInteger(id) && Number.isSafeInteger(incarnation)
-      if (!whole || typeof address !== 'string' || address.length > MAX_ADDRESS_LENGTH) return []
+      const count = Number.isSafeInteger(id) && Number.isSafeInteger(incarnation)
+      if (!count || typeof address !== 'string' || address.length > MAX_ADDRESS_LENGTH) return []
       const start = typeof nonce === 'string' ? { nonce: nonce.slice(0, 64) } : {}
       return [{ id: id!, address, incarnation: incarnation!, ...start }]
     },
@@ -97,11 +97,11 @@ const parseObservedAddresses = (value: unknown): AdvertisedAddress[] =>
 export type MemberReportsOptions = {
   readonly self: number
   readonly others: () => readonly number[]
-  readonly tell: (to: number, body: Uint8Array) => void
+  readonly send: (to: number, body: Uint8Array) => void
   /** Called when another member reports having seen a member at a new address. */
-  readonly told?: (met: AdvertisedAddress) => void
+  readonly onObservedAddress?: (observed: AdvertisedAddress) => void
   /** Returns this replica's current status. */
-  readonly own: () => Omit<MemberReport, 'draining' | 'movedTerm' | 'movedTo'>
+  readonly ownReport: () => Omit<MemberReport, 'draining' | 'movedTerm' | 'movedTo'>
 }
 
 /** Sends this member's status reports and stores the latest report of every other member. */
@@ -117,17 +117,17 @@ export class MemberReports {
   }
 
   /** Sends a report to all other members if one is due, or if `atOnce` is set. */
-  tell(nowMs: number, atOnce = false): void {
-    if (!atOnce && nowMs < this.lastSentMs + REPORT_INTERVAL_MS) return
+  send(nowMs: number, immediately = false): void {
+    if (!immediately && nowMs < this.lastSentMs + REPORT_INTERVAL_MS) return
     this.lastSentMs = nowMs
     const others = this.o.others()
     if (others.length === 0) return
-    const body = encodeReport(this.own())
-    for (const to of others) this.o.tell(to, body)
+    const body = encodeReport(this.ownReport())
+    for (const to of others) this.o.send(to, body)
   }
 
   /** Stores and returns the report in `frame`. Returns null if the frame is not a member's report. */
-  take(frame: {
+  receive(frame: {
     readonly kind: number
     readonly from: number
     readonly body: Uint8Array
@@ -136,14 +136,14 @@ export class MemberReports {
     const report = decodeReport(frame.body)
     if (report === null || !this.o.others().includes(frame.from)) return null
     this.received.set(frame.from, report)
-    for (const met of report.met) if (met.id !== this.o.self) this.o.told?.(met)
+    for (const observed of report.met) if (observed.id !== this.o.self) this.o.onObservedAddress?.(observed)
     return report
   }
 
   /** Announces a requested leadership transfer that is about to start. */
-  moves(term: number, to: number, nowMs: number): void {
+  announceTransfer(term: number, to: number, nowMs: number): void {
     this.lastTransfer = { term, to }
-    this.tell(nowMs, true)
+    this.send(nowMs, true)
   }
 
   /** Discards the report of a member that has restarted. */
@@ -152,7 +152,7 @@ export class MemberReports {
   }
 
   /** Returns true if this member became leader in `term` through a requested transfer. */
-  wasAskedToLead(term: number): boolean {
+  wasTransferTarget(term: number): boolean {
     const { self } = this.o
     // Allow one extra term for a repeated election.
     return [...this.received.values()].some(
@@ -161,11 +161,11 @@ export class MemberReports {
   }
 
   of(id: number): MemberReport | null {
-    return id === this.o.self ? this.own() : (this.received.get(id) ?? null)
+    return id === this.o.self ? this.ownReport() : (this.received.get(id) ?? null)
   }
 
-  private own(): MemberReport {
+  private ownReport(): MemberReport {
     const { term, to } = this.lastTransfer
-    return { ...this.o.own(), draining: this.draining, movedTerm: term, movedTo: to }
+    return { ...this.o.ownReport(), draining: this.draining, movedTerm: term, movedTo: to }
   }
 }

@@ -7,28 +7,28 @@ import { test } from 'node:test'
 import { createServer, type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
 import { clusterCa, foreignCa, replicaPem } from '../../thread/papers.case.ts'
-import { certifiedClient, namesMatchMember, type Pem } from './certificates.ts'
-import { pskOf, serverTls } from './psk.ts'
+import { certificateClientOptions, namesMatchMember, type Pem } from './certificates.ts'
+import { pskOf, pskServerOptions } from './psk.ts'
 import { CA_REMOVAL_GRACE_MS, type Certificates, type Credentials, nextRoute, routesTo } from './security.ts'
 import { CLUSTER, KEY, message, OTHER_KEY, ring, type TestMember, withMembers } from '../frames/types.case.ts'
 
 const certified = (pem: Pem | (() => Pem), required = false, key = KEY): { security: Credentials } => {
   const certificates: Certificates = {
-    ...{ pem: typeof pem === 'function' ? pem : () => pem, port: 0, distance: 0, required },
+    ...{ pem: typeof pem === 'function' ? pem : () => pem, port: 0, portOffset: 0, required },
   }
   return { security: { ...ring(key), certificates } }
 }
 
-const MEMBER = { clusterId: CLUSTER, level: 1, incarnation: 1 }
+const MEMBER = { clusterId: CLUSTER, maxClusterVersion: 1, incarnation: 1 }
 
 /** Returns the status text of the connection from `a` to `b`, which shows how it was authenticated. */
 const detail = (a: TestMember, b: TestMember): string => a.stateOf(b.id)?.detail ?? ''
 const BY_CERTIFICATE = 'connected by certificate'
 
 const talk = async (a: TestMember, b: TestMember): Promise<void> => {
-  const { length } = b.heard
+  const { length } = b.receivedFrames
   a.transport.send(0, b.id, message(MSG_APP, 1))
-  await b.until(() => b.heard.length > length)
+  await b.until(() => b.receivedFrames.length > length)
 }
 
 test('members that require certificates connect on the replica port, even with different network keys', () =>
@@ -38,7 +38,7 @@ test('members that require certificates connect on the replica port, even with d
       assert.equal(detail(a!, b!), BY_CERTIFICATE)
       await talk(a!, b!)
       await talk(b!, a!)
-      assert.deepEqual([a!.transport.refusedDials, b!.transport.refusedDials], [[], []])
+      assert.deepEqual([a!.transport.rejectedConnections, b!.transport.rejectedConnections], [[], []])
     },
   ))
 
@@ -52,7 +52,7 @@ test('members that accept both methods connect by key and switch to certificates
       await a!.until(() => detail(a!, b!) === BY_CERTIFICATE)
       await b!.until(() => detail(b!, a!) === BY_CERTIFICATE)
       await talk(a!, b!)
-      assert.deepEqual([a!.transport.refusedDials, b!.transport.refusedDials], [[], []])
+      assert.deepEqual([a!.transport.rejectedConnections, b!.transport.rejectedConnections], [[], []])
     },
   ))
 
@@ -81,7 +81,7 @@ test('a member with only the key is told that the other requires certificates', 
     true,
   ))
 
-const invalidCertificates: readonly [what: string, mine: Pem, its: Pem, sentence: RegExp][] = [
+const invalidCertificates: readonly [what: string, mine: Pem, its: Pem, message: RegExp][] = [
   [
     'another CA',
     replicaPem('r1', foreignCa, [clusterCa]),
@@ -104,7 +104,7 @@ for (const [what, mine, its, pattern] of invalidCertificates)
       async (a, b) => {
         const waitForRejection = (m: TestMember, outgoing: boolean): Promise<void> =>
           m.until(() =>
-            m.transport.refusedDials.some((r) => r.outgoing === outgoing && pattern.test(r.sentence)),
+            m.transport.rejectedConnections.some((r) => r.outgoing === outgoing && pattern.test(r.message)),
           )
         a!.transport.setPeers([b!.peer])
         await waitForRejection(a!, true)
@@ -121,8 +121,8 @@ test('with an invalid certificate, members stay connected by key if it is still 
   withMembers(
     [{ ...certified(replicaPem('r1', foreignCa)), keepaliveMs: 50 }, certified(replicaPem('r2'))],
     async (a, b) => {
-      await a!.until(() => a!.transport.refusedDials.length > 0)
-      assert.equal(a!.transport.refusedDials[0]!.certificate, true)
+      await a!.until(() => a!.transport.rejectedConnections.length > 0)
+      assert.equal(a!.transport.rejectedConnections[0]!.certificate, true)
       await talk(a!, b!)
       assert.equal(detail(a!, b!), 'connected')
     },
@@ -139,7 +139,7 @@ test("the certificate must match the member ID's known name, not the name in the
       b!.transport.setPeers([{ ...a!.peer, name: 'r1' }])
       a!.transport.setPeers([b!.peer])
       await b!.until(() =>
-        b!.transport.refusedDials.some((r) => /r3 is not valid for "r1"/.test(r.sentence)),
+        b!.transport.rejectedConnections.some((r) => /r3 is not valid for "r1"/.test(r.message)),
       )
       assert.equal(a!.stateOf(2)!.connects, 0)
     },
@@ -149,7 +149,7 @@ test("the certificate must match the member ID's known name, not the name in the
 test('certificates and CAs rotate without dropping connections, and removing a CA ends its connections', async () => {
   let aheadMs = 0
   const pems = [replicaPem('r1'), replicaPem('r2')]
-  const one = (i: number) => ({ ...certified(() => pems[i]!, true), keepaliveMs: 50, missed: 100_000 })
+  const one = (i: number) => ({ ...certified(() => pems[i]!, true), keepaliveMs: 50, maxMissedKeepalives: 100_000 })
   const now = () => performance.now() + aheadMs
   await withMembers([{ ...one(0), now }, one(1)], async (a, b) => {
     const connects = [a!.stateOf(2)!.connects, b!.stateOf(1)!.connects] as const
@@ -162,11 +162,11 @@ test('certificates and CAs rotate without dropping connections, and removing a C
     await a!.until(() => a!.stateOf(2)!.connects === connects[0] + 3)
     await b!.until(() => b!.stateOf(1)!.connects === connects[1] + 3)
     await talk(a!, b!)
-    assert.deepEqual([a!.transport.refusedDials, b!.transport.refusedDials], [[], []])
+    assert.deepEqual([a!.transport.rejectedConnections, b!.transport.rejectedConnections], [[], []])
 
     // One member stops trusting the current CA. Existing connections last only for the grace period.
     pems[0] = { ...pems[0]!, ca: clusterCa.pair.cert }
-    await b!.until(() => b!.transport.refusedDials.length > 0)
+    await b!.until(() => b!.transport.rejectedConnections.length > 0)
     await talk(a!, b!)
     aheadMs = CA_REMOVAL_GRACE_MS
     await a!.until(() => a!.stateOf(2)!.state !== 'connected')
@@ -176,7 +176,7 @@ test('certificates and CAs rotate without dropping connections, and removing a C
 
 test('the key port presents no certificate, because one would admit clients without the key', async () => {
   const both = createServer({
-    ...serverTls(() => [pskOf(KEY)]),
+    ...pskServerOptions(() => [pskOf(KEY)]),
     ...clusterCa.issue({ names: ['r1'], days: 1 }),
   })
   const came = once(both, 'secureConnection')
@@ -191,7 +191,7 @@ test('the key port presents no certificate, because one would admit clients with
   await withMembers(
     [certified(replicaPem('r1'))],
     async (a) => {
-      for (const options of [{ rejectUnauthorized: false }, certifiedClient(replicaPem('r2'))]) {
+      for (const options of [{ rejectUnauthorized: false }, certificateClientOptions(replicaPem('r2'))]) {
         const dialled = tlsConnect({ port: a!.address.port, host: '127.0.0.1', ...options })
         dialled.once('secureConnect', () => assert.fail('the client was admitted without the network key'))
         const [error] = (await once(dialled, 'error')) as [NodeJS.ErrnoException]
@@ -222,10 +222,10 @@ test("a certificate matches the member's name, its pod DNS name or a wildcard fo
 test('connection routes are tried in the expected order', () => {
   const describeRoutes = (security: Credentials, waitForRejection: number): string =>
     routesTo(security, { host: 'h', port: 5560 }, waitForRejection)
-      .map(({ address, by }) => `${typeof by === 'string' ? by : 'key'} ${address.port}`)
+      .map(({ address, auth }) => `${typeof auth === 'string' ? auth : 'key'} ${address.port}`)
       .join(', ')
   const { keys } = ring(KEY)
-  const certificates = { pem: () => replicaPem('r1'), port: 5561, distance: 1, required: false }
+  const certificates = { pem: () => replicaPem('r1'), port: 5561, portOffset: 1, required: false }
   assert.equal(describeRoutes({ keys }, 5561), 'key 5560')
   assert.equal(describeRoutes({ keys, certificates }, 0), 'key 5560, certificate 5560')
   assert.equal(describeRoutes({ keys, certificates }, 5561), 'certificate 5561, key 5560, certificate 5560')
@@ -234,12 +234,12 @@ test('connection routes are tried in the expected order', () => {
   assert.equal(describeRoutes({ keys, certificates: alone }, 7), 'certificate 7, certificate 5560')
 
   const byCertificate = routesTo({ keys, certificates: alone }, { host: 'h', port: 1 }, 0)
-  const refused = { wrongKey: false, certificate: true, sentence: 'too old' }
+  const refused = { wrongKey: false, certificate: true, message: 'too old' }
   assert.equal(nextRoute(byCertificate, 0, refused), -1)
   assert.equal(nextRoute(byCertificate, 0, { ...refused, otherPort: true }), 1)
   const routes = routesTo({ keys, certificates }, { host: 'h', port: 1 }, 2)
-  assert.equal(nextRoute(routes, 0, { wrongKey: false, sentence: 'connection refused' }), 1)
-  assert.equal(nextRoute(routes, 1, { wrongKey: false, sentence: 'connection refused' }), -1)
-  assert.equal(nextRoute(routes, 1, { wrongKey: true, sentence: 'wrong key' }), -1)
-  assert.equal(nextRoute(routes, 1, { wrongKey: false, certificate: true, sentence: 'no keys here' }), 2)
+  assert.equal(nextRoute(routes, 0, { wrongKey: false, message: 'connection refused' }), 1)
+  assert.equal(nextRoute(routes, 1, { wrongKey: false, message: 'connection refused' }), -1)
+  assert.equal(nextRoute(routes, 1, { wrongKey: true, message: 'wrong key' }), -1)
+  assert.equal(nextRoute(routes, 1, { wrongKey: false, certificate: true, message: 'no keys here' }), 2)
 })

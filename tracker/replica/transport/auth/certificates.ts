@@ -23,7 +23,7 @@ export type Pem = {
 const COMMON = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' } as const
 
 /** Returns options for `tls.createServer`, and for `setSecureContext` after a reload. */
-export const certifiedServer = ({ cert, key, ca }: Pem): TlsOptions => ({
+export const certificateServerOptions = ({ cert, key, ca }: Pem): TlsOptions => ({
   ...COMMON,
   ...{ cert, key, ca },
   secureOptions: constants.SSL_OP_NO_TICKET,
@@ -33,7 +33,7 @@ export const certifiedServer = ({ cert, key, ca }: Pem): TlsOptions => ({
 })
 
 /** Returns options for `tls.connect`. */
-export const certifiedClient = (pem: Pem): TlsConnectOptions => ({
+export const certificateClientOptions = (pem: Pem): TlsConnectOptions => ({
   secureContext: contextOf(pem),
   rejectUnauthorized: false,
   checkServerIdentity: () => undefined,

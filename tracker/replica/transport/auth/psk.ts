@@ -29,7 +29,7 @@ export const pskOf = (networkKey: string): Psk => ({
 })
 
 /** Parses a key file with one key per line, ignoring blank lines. Throws if it has no keys or too many. */
-export const pskRing = (text: string): readonly Psk[] => {
+export const parseKeyFile = (text: string): readonly Psk[] => {
   const lines = text.split(/\r?\n/).filter((line) => line.trim() !== '')
   if (lines.length === 0) throw new Error('no network key found: replicas need a shared key to connect to each other')
   if (lines.length > MAX_KEYS)
@@ -49,7 +49,7 @@ export const presentedIdentity = (socket: object): string => presentedIdentities
  * Returns options for `tls.createServer`. `keys` is called for each handshake, so that key changes take
  * effect.
  */
-export const serverTls = (keys: () => readonly Psk[]): TlsOptions => ({
+export const pskServerOptions = (keys: () => readonly Psk[]): TlsOptions => ({
   ...COMMON,
   secureOptions: constants.SSL_OP_NO_TICKET,
   pskCallback: (socket: TLSSocket, identity: string) => {
@@ -69,7 +69,7 @@ export const presentedValidKey = (socket: object, keys: readonly Psk[]): boolean
  * the dialing replica's. It is sent in plaintext as SNI, so that a server that rejects the key can name the
  * client.
  */
-export const clientTls = (psk: Psk, name = ''): TlsConnectOptions => ({
+export const pskClientOptions = (psk: Psk, name = ''): TlsConnectOptions => ({
   ...COMMON,
   ...(name === '' ? {} : { servername: name }),
   ca: [],

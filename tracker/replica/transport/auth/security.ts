@@ -18,7 +18,7 @@ export type Certificates = {
    * Offset of that port from the replica port. Other replicas are assumed to use the same offset until they
    * advertise their port.
    */
-  readonly distance: number
+  readonly portOffset: number
   /** If true, the network key is no longer accepted. */
   readonly required: boolean
 }
@@ -33,7 +33,7 @@ export type Credentials = {
 export type Security = Credentials | 'plain'
 
 /** A route to dial: an address and an authentication method. */
-export type DialRoute = { readonly address: Address; readonly by: Psk | 'certificate' | 'plain' }
+export type DialRoute = { readonly address: Address; readonly auth: Psk | 'certificate' | 'plain' }
 
 /**
  * Returns the routes to the replica at `address`, best first. The last argument is its advertised certificate
@@ -44,18 +44,18 @@ export const routesTo = (
   address: Address,
   advertisedPort: number,
 ): readonly DialRoute[] => {
-  if (security === 'plain') return [{ address, by: 'plain' }]
+  if (security === 'plain') return [{ address, auth: 'plain' }]
   const { keys, certificates } = security
-  const byKey = keys().map((by): DialRoute => ({ address, by }))
+  const byKey = keys().map((auth): DialRoute => ({ address, auth }))
   if (certificates === undefined || certificates === null) return byKey
   const certified = (port: number): DialRoute => ({
     address: { host: address.host, port },
-    by: 'certificate',
+    auth: 'certificate',
   })
   const here = certified(address.port)
   const there = advertisedPort === 0 || advertisedPort === address.port ? [] : [certified(advertisedPort)]
   if (!certificates.required) return [...there, ...byKey, here]
-  const guess = address.port + certificates.distance
+  const guess = address.port + certificates.portOffset
   return there.length > 0 || guess === address.port || guess > 65_535
     ? [...there, here]
     : [here, certified(guess)]
@@ -63,7 +63,7 @@ export const routesTo = (
 
 /** The reason why a dial failed. */
 export type DialFailure = {
-  readonly sentence: string
+  readonly message: string
   /** True if the peer is reachable but has another network key. */
   readonly wrongKey: boolean
   /** True if the peer is reachable but a certificate is invalid or missing. */
@@ -78,12 +78,12 @@ export const moreInformativeFailure = (before: DialFailure | null, now: DialFail
 
 /** Returns the index of the next route to try after route `tried` has failed, or -1 if there is none. */
 export const nextRoute = (routes: readonly DialRoute[], tried: number, failure: DialFailure): number => {
-  const by = routes[tried]?.by
+  const by = routes[tried]?.auth
   return routes.findIndex((route, i) => {
     if (i <= tried) return false
     if (by === 'certificate')
-      return route.by !== 'certificate' || failure.certificate !== true || failure.otherPort === true
-    return route.by === 'certificate' ? failure.certificate === true : failure.wrongKey
+      return route.auth !== 'certificate' || failure.certificate !== true || failure.otherPort === true
+    return route.auth === 'certificate' ? failure.certificate === true : failure.wrongKey
   })
 }
 
@@ -91,10 +91,10 @@ export const nextRoute = (routes: readonly DialRoute[], tried: number, failure: 
 export const CA_REMOVAL_GRACE_MS = 60_000
 
 /** The credential of a connection: a PSK identity or a CA fingerprint. '' for plaintext. */
-export type Proof = string
+export type CredentialId = string
 
 /** Returns true if the credential is still accepted. */
-export const isCredentialActive = (security: Security, proof: Proof): boolean =>
+export const isCredentialActive = (security: Security, credential: CredentialId): boolean =>
   security === 'plain' ||
-  (security.certificates?.required !== true && security.keys().some((k) => k.identity === proof)) ||
-  (security.certificates != null && rootsOf(security.certificates.pem()).has(proof))
+  (security.certificates?.required !== true && security.keys().some((k) => k.identity === credential)) ||
+  (security.certificates != null && rootsOf(security.certificates.pem()).has(credential))

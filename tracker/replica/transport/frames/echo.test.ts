@@ -14,7 +14,7 @@ const frame = (change: Partial<Frame>): Frame => ({
   ...newFrame(),
   kind: RAFT,
   from: 1,
-  leads: true,
+  isLeader: true,
   ...change,
 })
 
@@ -28,24 +28,24 @@ test('a follower echoes only frames that reset its election timer', () => {
     [{ kind: BATCH, body: message(MSG_APP, 5) }, false],
     // A message from an older term in a frame of the current one.
     [{ body: message(MSG_APP, 4) }, false],
-    [{ body: message(MSG_APP, 5), leads: false }, false],
+    [{ body: message(MSG_APP, 5), isLeader: false }, false],
     [{ body: message(MSG_APP, 5), term: 4 }, false],
     [{ body: message(MSG_APP, 5).subarray(0, 7) }, false],
   ]
   for (const [change, counts] of cases) {
     const echoes = new Echoes()
-    echoes.enter(5)
-    echoes.stepped(frame({ term: 5, sentUs: 77, ...change }), false)
+    echoes.setTerm(5)
+    echoes.recordFrame(frame({ term: 5, sentUs: 77, ...change }), false)
     assert.equal(echoes.echoFor(1), counts ? 77 : -1, JSON.stringify(change))
   }
 })
 
 test('a leader echoes the newest timestamp of any frame in its term', () => {
   const echoes = new Echoes()
-  echoes.enter(5)
-  echoes.stepped(frame({ kind: KEEPALIVE, leads: false, term: 5, sentUs: 20, echoMs: 3 }), true)
-  echoes.stepped(frame({ kind: KEEPALIVE, leads: false, term: 5, sentUs: 10, echoMs: 2 }), true)
-  echoes.stepped(frame({ kind: KEEPALIVE, leads: false, term: 4, sentUs: 30, echoMs: 9 }), true)
+  echoes.setTerm(5)
+  echoes.recordFrame(frame({ kind: KEEPALIVE, isLeader: false, term: 5, sentUs: 20, echoMs: 3 }), true)
+  echoes.recordFrame(frame({ kind: KEEPALIVE, isLeader: false, term: 5, sentUs: 10, echoMs: 2 }), true)
+  echoes.recordFrame(frame({ kind: KEEPALIVE, isLeader: false, term: 4, sentUs: 30, echoMs: 9 }), true)
   assert.equal(echoes.echoFor(1), 20)
   assert.equal(echoes.echoed.get(1), 3)
   assert.equal(echoes.echoFor(2), -1)
@@ -53,21 +53,21 @@ test('a leader echoes the newest timestamp of any frame in its term', () => {
 
 test('a new term or a restart of the member clears its timestamps', () => {
   const echoes = new Echoes()
-  echoes.enter(5)
-  echoes.stepped(frame({ term: 5, sentUs: 20, echoMs: 3 }), true)
-  echoes.enter(5)
+  echoes.setTerm(5)
+  echoes.recordFrame(frame({ term: 5, sentUs: 20, echoMs: 3 }), true)
+  echoes.setTerm(5)
   assert.equal(echoes.echoFor(1), 20)
   echoes.forget(1)
   assert.deepEqual([echoes.echoFor(1), echoes.echoed.get(1)], [-1, undefined])
-  echoes.stepped(frame({ term: 5, sentUs: 20, echoMs: 3 }), true)
-  echoes.enter(6)
+  echoes.recordFrame(frame({ term: 5, sentUs: 20, echoMs: 3 }), true)
+  echoes.setTerm(6)
   assert.deepEqual([echoes.echoFor(1), echoes.echoed.get(1)], [-1, undefined])
 })
 
 test('a frame without an echo records nothing', () => {
   const echoes = new Echoes()
-  echoes.enter(1)
-  echoes.stepped(frame({ term: 1, sentUs: 1 }), true)
+  echoes.setTerm(1)
+  echoes.recordFrame(frame({ term: 1, sentUs: 1 }), true)
   assert.equal(echoes.echoed.has(1), false)
 })
 
@@ -113,8 +113,8 @@ test('heartbeats and appends encoded by the core are recognized', async () => {
       for (const { to, data } of messages) {
         assert.equal(raftType(data), messageInfo(data)!.type)
         const echoes = new Echoes()
-        echoes.enter(term)
-        echoes.stepped(frame({ term, from: id, sentUs: 1, body: data }), false)
+        echoes.setTerm(term)
+        echoes.recordFrame(frame({ term, from: id, sentUs: 1, body: data }), false)
         if (echoes.echoFor(id) === 1) counted.push(raftType(data))
         core.step(groups.get(to)!, data)
       }

@@ -15,7 +15,7 @@ export const raftType = (message: Uint8Array): number =>
 export class Echoes {
   private current = 0
   /** Each member's newest `sentUs` that may be echoed. */
-  private readonly heard = new Map<number, number>()
+  private readonly timestampsToEcho = new Map<number, number>()
   /** The newest local time, in milliseconds, that each member has echoed in this term. */
   readonly echoed = new Map<number, number>()
 
@@ -24,10 +24,10 @@ export class Echoes {
   }
 
   /** Sets the current term. A new term discards all timestamps. */
-  enter(term: number): void {
+  setTerm(term: number): void {
     if (term === this.current) return
     this.current = term
-    this.heard.clear()
+    this.timestampsToEcho.clear()
     this.echoed.clear()
   }
 
@@ -35,28 +35,28 @@ export class Echoes {
    * Records a frame's timestamps. For a Raft message, first step it and call `enter`. `leads` is true if this
    * member is the leader, which echoes any frame of its term. A follower echoes only appends and heartbeats.
    */
-  stepped(frame: Frame, leads: boolean): void {
+  recordFrame(frame: Frame, leads: boolean): void {
     if (frame.term !== this.current) return
     if (frame.echoMs > (this.echoed.get(frame.from) ?? Number.NEGATIVE_INFINITY))
       this.echoed.set(frame.from, frame.echoMs)
     if (!leads && !restartsElectionTimer(frame)) return
-    if (frame.sentUs > (this.heard.get(frame.from) ?? -1)) this.heard.set(frame.from, frame.sentUs)
+    if (frame.sentUs > (this.timestampsToEcho.get(frame.from) ?? -1)) this.timestampsToEcho.set(frame.from, frame.sentUs)
   }
 
   /** Returns the timestamp to echo in a frame to `member`, or -1 if there is none. */
   echoFor(member: number): number {
-    return this.heard.get(member) ?? -1
+    return this.timestampsToEcho.get(member) ?? -1
   }
 
   /** Discards the timestamps of a member that has restarted, because its clock has a new origin. */
   forget(member: number): void {
-    this.heard.delete(member)
+    this.timestampsToEcho.delete(member)
     this.echoed.delete(member)
   }
 }
 
 const restartsElectionTimer = (frame: Frame): boolean => {
-  if (frame.kind !== RAFT || !frame.leads) return false
+  if (frame.kind !== RAFT || !frame.isLeader) return false
   const type = raftType(frame.body)
   // The header has the sender's term when it wrote the frame, but the core uses the message's term.
   return (type === MSG_APP || type === MSG_HEARTBEAT) && raftTerm(frame.body) === frame.term

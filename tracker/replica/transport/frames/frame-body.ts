@@ -9,17 +9,17 @@
 //   STREAM_ACK    u32 stream, u8 status (0 continue, 1 complete, 2 rejected), 3 zero bytes,
 //                 u32 next chunk, rejection reason
 
-import { get48, HEADER_BYTES, newFrame, put48, REFUSED, writeHeader } from './frame.ts'
+import { get48, HEADER_BYTES, newFrame, put48, REJECTED, writeHeader } from './frame.ts'
 
 const BATCH_HEAD_BYTES = 12
 const NOTICE_BYTES = 12
 
 /** The leader appended neither this batch nor any later one. */
-export const NOTICE_REFUSED = 1
+export const NOTICE_REJECTED = 1
 /** The leader appended the batch. The log decides its outcome. */
-export const NOTICE_TAKEN = 2
+export const NOTICE_ACCEPTED = 2
 
-export type BatchName = { readonly incarnation: number; readonly number: number }
+export type BatchId = { readonly incarnation: number; readonly number: number }
 
 /** Encodes the head of a BATCH (`verdict` 0) or a whole NOTICE. */
 export const encodeBatchHead = (incarnation: number, number: number, verdict = 0): Uint8Array => {
@@ -31,7 +31,7 @@ export const encodeBatchHead = (incarnation: number, number: number, verdict = 0
   return bytes
 }
 
-const batchName = (body: Uint8Array): { name: BatchName; last: number } | null => {
+const decodeBatchId = (body: Uint8Array): { name: BatchId; last: number } | null => {
   if (body.length < BATCH_HEAD_BYTES) return null
   const view = viewOf(body)
   const name = { incarnation: view.getUint32(0, true), number: get48(view, 4) }
@@ -39,23 +39,23 @@ const batchName = (body: Uint8Array): { name: BatchName; last: number } | null =
 }
 
 /** Decodes a BATCH body. `section` is a view of it. */
-export const decodeBatch = (body: Uint8Array): (BatchName & { readonly section: Uint8Array }) | null => {
-  const head = batchName(body)
+export const decodeBatch = (body: Uint8Array): (BatchId & { readonly section: Uint8Array }) | null => {
+  const head = decodeBatchId(body)
   if (head === null || head.last !== 0) return null
   return { ...head.name, section: body.subarray(BATCH_HEAD_BYTES) }
 }
 
 export const decodeNotice = (
   body: Uint8Array,
-): (BatchName & { readonly verdict: typeof NOTICE_REFUSED | typeof NOTICE_TAKEN }) | null => {
-  const head = body.length === NOTICE_BYTES ? batchName(body) : null
-  if (head === null || (head.last !== NOTICE_REFUSED && head.last !== NOTICE_TAKEN)) return null
+): (BatchId & { readonly verdict: typeof NOTICE_REJECTED | typeof NOTICE_ACCEPTED }) | null => {
+  const head = body.length === NOTICE_BYTES ? decodeBatchId(body) : null
+  if (head === null || (head.last !== NOTICE_REJECTED && head.last !== NOTICE_ACCEPTED)) return null
   return { ...head.name, verdict: head.last }
 }
 
 export const STREAM_CONTINUE = 0
 export const STREAM_COMPLETE = 1
-export const STREAM_REFUSED = 2
+export const STREAM_REJECTED = 2
 
 /** Maximum size of a stream's head. */
 export const MAX_STREAM_HEAD_BYTES = 60 * 1024
@@ -97,14 +97,14 @@ export const decodeStreamPart = (
   return { stream: view.getUint32(0, true), number: view.getUint32(4, true), bytes: body.subarray(8) }
 }
 
-export type StreamAck = { stream: number; what: number; chunk: number; sentence: string }
+export type StreamAck = { stream: number; status: number; chunk: number; message: string }
 
 export const encodeStreamAck = (ack: StreamAck): Uint8Array => {
-  const text = new TextEncoder().encode(ack.sentence.slice(0, MAX_MESSAGE_LENGTH))
+  const text = new TextEncoder().encode(ack.message.slice(0, MAX_MESSAGE_LENGTH))
   const bytes = new Uint8Array(12 + text.length)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, ack.stream, true)
-  view.setUint8(4, ack.what)
+  view.setUint8(4, ack.status)
   view.setUint32(8, ack.chunk, true)
   bytes.set(text, 12)
   return bytes
@@ -113,10 +113,10 @@ export const encodeStreamAck = (ack: StreamAck): Uint8Array => {
 export const decodeStreamAck = (body: Uint8Array): StreamAck | null => {
   if (body.length < 12) return null
   const view = viewOf(body)
-  const what = view.getUint8(4)
-  if (what > STREAM_REFUSED) return null
-  const sentence = new TextDecoder().decode(body.subarray(12))
-  return { stream: view.getUint32(0, true), what, chunk: view.getUint32(8, true), sentence }
+  const status = view.getUint8(4)
+  if (status > STREAM_REJECTED) return null
+  const message = new TextDecoder().decode(body.subarray(12))
+  return { stream: view.getUint32(0, true), status, chunk: view.getUint32(8, true), message }
 }
 
 /** Describes one incarnation of a replica (see membership/lives.ts). */
@@ -174,14 +174,14 @@ export const decodeHello = (body: Uint8Array): Hello | null => {
   for (const key of ['from', 'to', 'channel', 'level', 'incarnation', 'dial'])
     if (!isCount(h[key])) return null
   const { life: raw, ...hello } = h
-  const life = parseIncarnationInfo(raw)
-  return (life === null ? hello : { ...hello, life }) as unknown as Hello
+  const incarnationInfo = parseIncarnationInfo(raw)
+  return (incarnationInfo === null ? hello : { ...hello, life: incarnationInfo }) as unknown as Hello
 }
 
 /** The reason for rejecting a connection: a machine-readable `code` and a human-readable message. */
 export type Rejection = {
   readonly code: RejectionCode
-  readonly sentence: string
+  readonly message: string
   /** True if the incarnation is rejected permanently and must not retry. */
   readonly final?: boolean
 }
@@ -206,13 +206,13 @@ const REJECTION_CODES = [
 const MAX_MESSAGE_LENGTH = 1000
 
 export const encodeRejection = (rejection: Rejection): Uint8Array =>
-  json({ ...rejection, sentence: rejection.sentence.slice(0, MAX_MESSAGE_LENGTH) })
+  json({ ...rejection, message: rejection.message.slice(0, MAX_MESSAGE_LENGTH) })
 
 /** Encodes a complete REFUSED frame, for a peer that is rejected before it has identified itself. */
-export const refusedFrame = (rejection: Rejection): Uint8Array => {
+export const rejectionFrame = (rejection: Rejection): Uint8Array => {
   const body = encodeRejection(rejection)
   const bytes = new Uint8Array(HEADER_BYTES + body.length)
-  const head = { ...newFrame(), kind: REFUSED }
+  const head = { ...newFrame(), kind: REJECTED }
   writeHeader(new DataView(bytes.buffer), 0, head, head, body.length)
   bytes.set(body, HEADER_BYTES)
   return bytes
@@ -222,7 +222,7 @@ export const decodeRejection = (body: Uint8Array): Rejection | null => {
   const r = parse(body)
   if (r === null || typeof r.sentence !== 'string' || typeof r.code !== 'string') return null
   const code = REJECTION_CODES.find((c) => c === r.code) ?? 'malformed'
-  return { code, sentence: r.sentence, ...(r.final === true ? { final: true } : {}) }
+  return { code, message: r.sentence, ...(r.final === true ? { final: true } : {}) }
 }
 
 const json = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))

@@ -15,17 +15,17 @@ export class FrameDecoder {
   /** Maximum body size. It is raised once the connection's hello is accepted. */
   maxBodyBytes: number
   /** The error that stopped decoding, or null. */
-  fault: FrameError | null = null
+  error: FrameError | null = null
   private readonly frame = newFrame()
   private piece: Uint8Array = EMPTY
   private view = new DataView(this.piece.buffer)
   private at = 0
   /** True if a frame was read in place, so that a view of the current piece may exist. */
-  private lent = false
+  private pieceInUse = false
   /** Reassembly buffer. It holds `held` of the `need` bytes that are required. */
-  private hold = new Uint8Array(INITIAL_BYTES)
-  private held = 0
-  private need = HEADER_BYTES
+  private reassembly = new Uint8Array(INITIAL_BYTES)
+  private heldBytes = 0
+  private neededBytes = HEADER_BYTES
 
   constructor(maxBodyBytes: number) {
     this.maxBodyBytes = maxBodyBytes
@@ -33,12 +33,12 @@ export class FrameDecoder {
 
   /** Supplies the next piece. `next` must have returned null for the previous one. */
   push(piece: Uint8Array): void {
-    if (this.fault !== null) return
+    if (this.error !== null) return
     if (this.at < this.piece.length) throw new Error('the previous input buffer has not been fully decoded')
     this.piece = piece
     this.view = new DataView(piece.buffer, piece.byteOffset, piece.byteLength)
     this.at = 0
-    this.lent = false
+    this.pieceInUse = false
   }
 
   /**
@@ -48,7 +48,7 @@ export class FrameDecoder {
    */
   free(): void {
     const { buffer, length } = this.piece
-    if (this.lent || this.at < length || length < RECORD_BYTES || length < buffer.byteLength) return
+    if (this.pieceInUse || this.at < length || length < RECORD_BYTES || length < buffer.byteLength) return
     this.push(EMPTY)
     if (buffer instanceof ArrayBuffer) buffer.transfer(0)
   }
@@ -58,8 +58,8 @@ export class FrameDecoder {
    * body is a view that is valid until the next call.
    */
   next(): Frame | null {
-    if (this.fault !== null) return null
-    if (this.held > 0) return this.reassemble()
+    if (this.error !== null) return null
+    if (this.heldBytes > 0) return this.reassemble()
     const left = this.piece.length - this.at
     if (left >= HEADER_BYTES) {
       const body = checkHeader(this.view, this.at, this.maxBodyBytes)
@@ -67,7 +67,7 @@ export class FrameDecoder {
       if (left >= HEADER_BYTES + body) {
         const from = this.at
         this.at += HEADER_BYTES + body
-        this.lent = true
+        this.pieceInUse = true
         return this.read(this.piece, this.view, from, body)
       }
     }
@@ -75,27 +75,27 @@ export class FrameDecoder {
   }
 
   private reassemble(): Frame | null {
-    if (this.held === 0) this.need = HEADER_BYTES
+    if (this.heldBytes === 0) this.neededBytes = HEADER_BYTES
     for (;;) {
-      const n = Math.min(this.need - this.held, this.piece.length - this.at)
-      this.hold.set(this.piece.subarray(this.at, this.at + n), this.held)
-      this.held += n
+      const n = Math.min(this.neededBytes - this.heldBytes, this.piece.length - this.at)
+      this.reassembly.set(this.piece.subarray(this.at, this.at + n), this.heldBytes)
+      this.heldBytes += n
       this.at += n
-      if (this.held < this.need) return null
-      const view = new DataView(this.hold.buffer)
+      if (this.heldBytes < this.neededBytes) return null
+      const view = new DataView(this.reassembly.buffer)
       const body = checkHeader(view, 0, this.maxBodyBytes)
       if (typeof body !== 'number') return this.fail(body)
-      if (this.held === HEADER_BYTES + body) {
-        const whole = this.hold
-        this.held = 0
-        if (whole.length > KEEP_BYTES) this.hold = new Uint8Array(INITIAL_BYTES)
+      if (this.heldBytes === HEADER_BYTES + body) {
+        const whole = this.reassembly
+        this.heldBytes = 0
+        if (whole.length > KEEP_BYTES) this.reassembly = new Uint8Array(INITIAL_BYTES)
         return this.read(whole, view, 0, body)
       }
-      this.need = HEADER_BYTES + body
-      if (this.hold.length < this.need) {
-        const larger = new Uint8Array(this.need)
-        larger.set(this.hold.subarray(0, this.held))
-        this.hold = larger
+      this.neededBytes = HEADER_BYTES + body
+      if (this.reassembly.length < this.neededBytes) {
+        const larger = new Uint8Array(this.neededBytes)
+        larger.set(this.reassembly.subarray(0, this.heldBytes))
+        this.reassembly = larger
       }
     }
   }
@@ -106,8 +106,8 @@ export class FrameDecoder {
     return this.frame
   }
 
-  private fail(fault: FrameError): null {
-    this.fault = fault
+  private fail(error: FrameError): null {
+    this.error = error
     this.piece = EMPTY
     this.at = 0
     return null

@@ -31,7 +31,7 @@ import {
   encodeStreamBegin,
   encodeStreamPart,
   type Hello,
-  NOTICE_REFUSED,
+  NOTICE_REJECTED,
 } from './frame-body.ts'
 import { FrameDecoder } from './frame-decoder.ts'
 
@@ -42,7 +42,7 @@ const word = fc.integer({ min: 0, max: 2 ** 32 - 1 })
 const number48 = fc.integer({ min: 0, max: 2 ** 48 - 1 })
 const head: fc.Arbitrary<Head> = fc.record({
   kind: fc.integer({ min: 1, max: 15 }),
-  level: fc.integer({ min: 0, max: 255 }),
+  maxClusterVersion: fc.integer({ min: 0, max: 255 }),
   clusterHigh: word,
   clusterLow: word,
   from: id,
@@ -52,8 +52,8 @@ const head: fc.Arbitrary<Head> = fc.record({
 })
 const stamp: fc.Arbitrary<Stamp> = fc.record({
   term: number48,
-  leads: fc.boolean(),
-  notReady: fc.boolean(),
+  isLeader: fc.boolean(),
+  diskFailing: fc.boolean(),
   leaseAgeMs: fc.oneof(
     fc.constant(Number.POSITIVE_INFINITY),
     // Multiples of 1/8 ms are whole microseconds and exact in binary.
@@ -152,7 +152,7 @@ test('the header has the documented layout', () => {
   const bytes = encode({
     head: {
       kind: BATCH,
-      level: 3,
+      maxClusterVersion: 3,
       clusterHigh: 0x01020304,
       clusterLow: 0x05060708,
       from: 0x8090a0b0c0d0e,
@@ -160,7 +160,7 @@ test('the header has the documented layout', () => {
       group: 0x11121314,
       sentUs: 0x212223242526,
     },
-    stamp: { term: 0x313233343536, leads: true, notReady: true, leaseAgeMs: 1.0001, commit: 7, echoUs: 9 },
+    stamp: { term: 0x313233343536, isLeader: true, diskFailing: true, leaseAgeMs: 1.0001, commit: 7, echoUs: 9 },
     body: Buffer.from('body'),
   })
   assert.equal(
@@ -187,7 +187,7 @@ test('an oversized, unknown or malformed frame stops decoding', () => {
       const decoder = new FrameDecoder(10)
       const pieces = torn ? [good, bad.subarray(0, 30), bad.subarray(30)] : [Buffer.concat([good, bad, good])]
       assert.equal(decodeAll(decoder, pieces).length, 1)
-      assert.equal(decoder.fault, fault)
+      assert.equal(decoder.error, fault)
       assert.equal(decodeAll(decoder, [good]).length, 0)
     }
 })
@@ -244,18 +244,18 @@ test('frame bodies round-trip', () => {
       const batch = decodeBatch(Buffer.concat([encodeBatchHead(a, n), bytes]))!
       assert.deepEqual([batch.incarnation, batch.number], [a, n])
       assert.deepEqual(Buffer.from(batch.section), Buffer.from(bytes))
-      const notice = decodeNotice(encodeBatchHead(a, n, NOTICE_REFUSED))
-      assert.deepEqual(notice, { incarnation: a, number: n, verdict: NOTICE_REFUSED })
+      const notice = decodeNotice(encodeBatchHead(a, n, NOTICE_REJECTED))
+      assert.deepEqual(notice, { incarnation: a, number: n, verdict: NOTICE_REJECTED })
       const begin = decodeStreamBegin(Buffer.concat([encodeStreamBegin(a, n), bytes]))!
       assert.deepEqual([begin.stream, begin.totalBytes], [a, n])
       assert.deepEqual(Buffer.from(begin.head), Buffer.from(bytes))
       const part = decodeStreamPart(Buffer.concat([encodeStreamPart(a, 5), bytes]))!
       assert.deepEqual([part.stream, part.number, part.bytes.length], [a, 5, bytes.length])
-      const sentence = text.toWellFormed()
-      const ack = { stream: a, what: 2, chunk: 7, sentence }
+      const message = text.toWellFormed()
+      const ack = { stream: a, status: 2, chunk: 7, message }
       assert.deepEqual(decodeStreamAck(encodeStreamAck(ack)), ack)
-      const refusal = { code: 'wrong cluster', sentence } as const
-      assert.deepEqual(decodeRejection(encodeRejection(refusal)), refusal)
+      const rejection = { code: 'wrong cluster', message } as const
+      assert.deepEqual(decodeRejection(encodeRejection(rejection)), rejection)
     }),
     { numRuns: RUNS },
   )
@@ -289,7 +289,7 @@ test('the digest of a cluster ID is its first 64 bits', () => {
 
 const sampleHead = (kind: number): Head => ({
   kind,
-  level: 1,
+  maxClusterVersion: 1,
   clusterHigh: 1,
   clusterLow: 2,
   from: 3,
@@ -300,8 +300,8 @@ const sampleHead = (kind: number): Head => ({
 
 const noStamp = (): Stamp => ({
   term: 1,
-  leads: false,
-  notReady: false,
+  isLeader: false,
+  diskFailing: false,
   leaseAgeMs: Number.POSITIVE_INFINITY,
   commit: 0,
   echoUs: -1,

@@ -42,25 +42,25 @@ export const STREAM_ACK = 8
 /** The first frame of a connection. The response is WELCOME or REFUSED. */
 export const HELLO = 9
 export const WELCOME = 10
-export const REFUSED = 11
+export const REJECTED = 11
 /** Liveness check. The PONG is sent on the same connection. */
 export const PING = 12
 export const PONG = 13
 /** A one-shot query from a non-member. The response is ANSWER. */
-export const QUESTION = 14
-export const ANSWER = 15
+export const QUERY = 14
+export const RESPONSE = 15
 /**
  * A message from one member's front end to another's. Cluster versions below RELAYS_FROM do not support it.
  */
 export const RELAY = 16
 const LAST_KIND = RELAY
 /** The cluster version that a member must support to be sent RELAY frames. */
-export const RELAYS_FROM = 3
+export const RELAY_MIN_VERSION = 3
 
-const LEADS = 1
-const NOT_READY = 2
+const IS_LEADER = 1
+const DISK_FAILING = 2
 const ECHO = 4
-const ALL_FLAGS = LEADS | NOT_READY | ECHO
+const ALL_FLAGS = IS_LEADER | DISK_FAILING | ECHO
 const NO_LEASE = 2 ** 32 - 1
 const TWO_32 = 2 ** 32
 const TWO_48 = 2 ** 48
@@ -68,9 +68,9 @@ const TWO_48 = 2 ** 48
 /** The sender's Raft and lease state, which every frame carries as of the time it is written. */
 export type Stamp = {
   term: number
-  leads: boolean
+  isLeader: boolean
   /** True if the sender's disk writes fail. If a majority reports this, the leader rejects changes. */
-  notReady: boolean
+  diskFailing: boolean
   /** Time since the leader's lease was last confirmed, or Infinity if it has none. Valid only if `leads`. */
   leaseAgeMs: number
   /** The leader's commit index, not capped at the recipient's match index. Valid only if `leads`. */
@@ -82,7 +82,7 @@ export type Stamp = {
 /** A decoded frame. The object is reused, so it is valid only until the next frame is read. */
 export type Frame = Stamp & {
   kind: number
-  level: number
+  maxClusterVersion: number
   /** High half of the cluster ID's first 64 bits. */
   clusterHigh: number
   clusterLow: number
@@ -98,8 +98,8 @@ export type Frame = Stamp & {
 
 export const newStamp = (): Stamp => ({
   term: 0,
-  leads: false,
-  notReady: false,
+  isLeader: false,
+  diskFailing: false,
   leaseAgeMs: Number.POSITIVE_INFINITY,
   commit: 0,
   echoUs: -1,
@@ -108,7 +108,7 @@ export const newStamp = (): Stamp => ({
 export const newFrame = (): Frame => ({
   ...newStamp(),
   kind: 0,
-  level: 0,
+  maxClusterVersion: 0,
   clusterHigh: 0,
   clusterLow: 0,
   from: 0,
@@ -122,7 +122,7 @@ export const newFrame = (): Frame => ({
 /** The header fields that are not part of the Stamp. */
 export type Head = Pick<
   Frame,
-  'kind' | 'level' | 'clusterHigh' | 'clusterLow' | 'from' | 'to' | 'group' | 'sentUs'
+  'kind' | 'maxClusterVersion' | 'clusterHigh' | 'clusterLow' | 'from' | 'to' | 'group' | 'sentUs'
 >
 
 /** Returns the first 64 bits of a cluster ID (32 hexadecimal digits) as two halves, or zeros for ''. */
@@ -149,8 +149,8 @@ export const writeHeader = (
   const leaseUs = Math.ceil(stamp.leaseAgeMs * 1000)
   view.setUint32(at, bodyBytes, true)
   view.setUint8(at + 4, head.kind)
-  view.setUint8(at + 5, head.level)
-  view.setUint8(at + 6, (stamp.leads ? LEADS : 0) | (stamp.notReady ? NOT_READY : 0) | (echo ? ECHO : 0))
+  view.setUint8(at + 5, head.maxClusterVersion)
+  view.setUint8(at + 6, (stamp.isLeader ? IS_LEADER : 0) | (stamp.diskFailing ? DISK_FAILING : 0) | (echo ? ECHO : 0))
   view.setUint8(at + 7, FORMAT)
   view.setUint32(at + 8, head.clusterHigh, false)
   view.setUint32(at + 12, head.clusterLow, false)
@@ -187,9 +187,9 @@ export const readHeader = (view: DataView, at: number, out: Frame): void => {
   const flags = view.getUint8(at + 6)
   const lease = view.getUint32(at + 36, true)
   out.kind = view.getUint8(at + 4)
-  out.level = view.getUint8(at + 5)
-  out.leads = (flags & LEADS) !== 0
-  out.notReady = (flags & NOT_READY) !== 0
+  out.maxClusterVersion = view.getUint8(at + 5)
+  out.isLeader = (flags & IS_LEADER) !== 0
+  out.diskFailing = (flags & DISK_FAILING) !== 0
   out.clusterHigh = view.getUint32(at + 8, false)
   out.clusterLow = view.getUint32(at + 12, false)
   out.from = getId(view, at + 16)

@@ -7,7 +7,7 @@ import { replicaPem } from '../../thread/papers.case.ts'
 import { clusterDigest, type Frame, HEADER_BYTES, newStamp, RAFT, type Stamp, writeHeader } from './frame.ts'
 import { decodeBatch, decodeNotice, decodeRejection, type Hello, type Rejection } from './frame-body.ts'
 import { FrameDecoder } from './frame-decoder.ts'
-import { pskRing } from '../auth/psk.ts'
+import { parseKeyFile } from '../auth/psk.ts'
 import type { Security } from '../auth/security.ts'
 import { type TcpOptions, TcpTransport } from '../tcp.ts'
 import {
@@ -26,7 +26,7 @@ export const KEY = 'a network key that is long enough, first'
 export const OTHER_KEY = 'a network key that is long enough, second'
 
 export const ring = (...keys: string[]) => {
-  const psks = pskRing(keys.join('\n'))
+  const psks = parseKeyFile(keys.join('\n'))
   return { keys: () => psks }
 }
 
@@ -35,9 +35,9 @@ const SECURITIES = {
   key: () => ring(KEY),
   certificate: (name: string): Security => {
     const pem = replicaPem(name)
-    return { ...ring(KEY), certificates: { pem: () => pem, port: 0, distance: 0, required: true } }
+    return { ...ring(KEY), certificates: { pem: () => pem, port: 0, portOffset: 0, required: true } }
   },
-  plain: (): Security => 'plain',
+  writeUnstamped: (): Security => 'plain',
 }
 /** The method used by members whose options do not set one. */
 let by: keyof typeof SECURITIES = 'key'
@@ -59,21 +59,21 @@ export class TestMember implements Receiver {
   readonly id: number
   readonly transport: TcpTransport
   /** Text descriptions of the received frames. `events` holds those of other callbacks. */
-  heard: string[] = []
+  receivedFrames: string[] = []
   events: string[] = []
   reads = 0
   admitted: (hello: Hello, rival: CompetingIncarnation | null) => Rejection | null = () => null
-  sink: (begin: StreamBegin) => StreamSink | Rejection = () => ({ code: 'malformed', sentence: 'no' })
-  answer: (question: Uint8Array) => Promise<Uint8Array> = async (q) => q
+  sink: (begin: StreamBegin) => StreamSink | Rejection = () => ({ code: 'malformed', message: 'no' })
+  answer: (query: Uint8Array) => Promise<Uint8Array> = async (q) => q
   onFrame: (frame: Frame) => void = () => {}
-  says: Partial<Stamp> = {}
+  stampOverrides: Partial<Stamp> = {}
   address: Address = { host: '127.0.0.1', port: 0 }
   private waiters: (() => void)[] = []
 
   constructor(id: number, options: Partial<TcpOptions> = {}) {
     this.id = id
     this.transport = new TcpTransport({
-      self: { clusterId: CLUSTER, id, name: `r${id}`, level: 1, incarnation: 1 },
+      self: { clusterId: CLUSTER, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 },
       listen: this.address,
       security: SECURITIES[by](`r${id}`),
       receiver: this,
@@ -81,7 +81,7 @@ export class TestMember implements Receiver {
       random: () => 0.5,
       keepaliveMs: 1000,
       // High enough that a busy machine does not time out a connection and lose its queue.
-      missed: 600,
+      maxMissedKeepalives: 600,
       ...options,
     })
   }
@@ -110,14 +110,14 @@ export class TestMember implements Receiver {
 
   frame(frame: Frame): void {
     this.onFrame(frame)
-    this.heard.push(`${frame.from}: ${describeFrame(frame)}`)
+    this.receivedFrames.push(`${frame.from}: ${describeFrame(frame)}`)
     this.wake()
   }
   received(): void {
     this.reads++
   }
   stamp(_group: number, _to: number, stamp: Stamp): void {
-    Object.assign(stamp, this.says)
+    Object.assign(stamp, this.stampOverrides)
   }
   admit(hello: Hello, rival: CompetingIncarnation | null): Rejection | null {
     return this.admitted(hello, rival)
@@ -131,20 +131,20 @@ export class TestMember implements Receiver {
   started(member: number, incarnation: number): void {
     this.note(`started ${member} ${incarnation}`)
   }
-  refused(member: number, rejection: Rejection): void {
-    this.note(`refused by ${member}: ${rejection.code}: ${rejection.sentence}`)
+  rejected(member: number, rejection: Rejection): void {
+    this.note(`refused by ${member}: ${rejection.code}: ${rejection.message}`)
   }
   changed(_member: number): void {
     this.wake()
   }
-  turnedAway(_from: string, sentence: string): void {
-    this.note(`rejected incoming: ${sentence}`)
+  onIncomingRejected(_from: string, message: string): void {
+    this.note(`rejected incoming: ${message}`)
   }
   stream(begin: StreamBegin): StreamSink | Rejection {
     return this.sink(begin)
   }
-  question(question: Uint8Array): Promise<Uint8Array> {
-    return this.answer(question)
+  onQuery(query: Uint8Array): Promise<Uint8Array> {
+    return this.answer(query)
   }
 
   note(event: string): void {
@@ -187,7 +187,7 @@ export const rawConnection = async (
   return {
     send: (kind, from, to, body = new Uint8Array(0)) => {
       const frame = new Uint8Array(HEADER_BYTES + body.length)
-      const head = { kind, level: 1, clusterHigh: high, clusterLow: low, from, to, group: 0, sentUs: 0 }
+      const head = { kind, maxClusterVersion: 1, clusterHigh: high, clusterLow: low, from, to, group: 0, sentUs: 0 }
       writeHeader(new DataView(frame.buffer), 0, head, newStamp(), body.length)
       frame.set(body, HEADER_BYTES)
       socket.write(frame)

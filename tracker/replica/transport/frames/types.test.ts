@@ -6,7 +6,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { MSG_APP, MSG_APP_RESP, MSG_HEARTBEAT, MSG_VOTE } from '@skep/raft/message.ts'
 import { Echoes } from './echo.ts'
 import { HEADER_BYTES, newStamp, RELAY, WELCOME, writeHeader } from './frame.ts'
-import { NOTICE_REFUSED } from './frame-body.ts'
+import { NOTICE_REJECTED } from './frame-body.ts'
 import { BATCH_QUEUE_BYTES } from '../peer.ts'
 import { CLUSTER, each, message, TestMember, withMembers } from './types.case.ts'
 
@@ -17,17 +17,17 @@ each('delivers messages, batches and notices to their recipients, in order per c
       assert.equal(a!.transport.sendBatch(0, 2, 7, i, new Uint8Array(i)), true)
     }
     a!.transport.send(0, 3, message(MSG_VOTE, 1))
-    c!.transport.sendNotice(0, 1, 7, 5, NOTICE_REFUSED)
-    await b!.until(() => b!.heard.length === 200)
-    await c!.until(() => c!.heard.length === 1)
-    await a!.until(() => a!.heard.length === 1)
+    c!.transport.sendNotice(0, 1, 7, 5, NOTICE_REJECTED)
+    await b!.until(() => b!.receivedFrames.length === 200)
+    await c!.until(() => c!.receivedFrames.length === 1)
+    await a!.until(() => a!.receivedFrames.length === 1)
     const expected = Array.from({ length: 100 }, (_, i) => [
       `1: raft ${i} 3/${i}`,
       `1: batch 7.${i} ${i} bytes`,
     ])
-    assert.deepEqual(b!.heard, expected.flat())
-    assert.deepEqual(c!.heard, ['1: raft 0 5/1'])
-    assert.deepEqual(a!.heard, ['3: notice 7.5 1'])
+    assert.deepEqual(b!.receivedFrames, expected.flat())
+    assert.deepEqual(c!.receivedFrames, ['1: raft 0 5/1'])
+    assert.deepEqual(a!.receivedFrames, ['3: notice 7.5 1'])
   }),
 )
 
@@ -37,7 +37,7 @@ each('sends the frames of one loop iteration in one write and delivers them toge
     const { reads } = b!
     for (let i = 0; i < 50; i++) a!.transport.send(0, 2, message(MSG_APP, i))
     a!.transport.flush()
-    await b!.until(() => b!.heard.length === 50)
+    await b!.until(() => b!.receivedFrames.length === 50)
     const after = a!.stateOf(2)!
     assert.equal(after.writes - before.writes, 1)
     assert.equal(after.sentFrames - before.sentFrames, 50)
@@ -45,7 +45,7 @@ each('sends the frames of one loop iteration in one write and delivers them toge
     // Frames are also coalesced without an explicit flush.
     a!.transport.send(0, 2, message(MSG_APP, 1))
     a!.transport.send(0, 2, message(MSG_APP, 2))
-    await b!.until(() => b!.heard.length === 52)
+    await b!.until(() => b!.receivedFrames.length === 52)
     assert.equal(a!.stateOf(2)!.writes - after.writes, 1)
   }),
 )
@@ -60,7 +60,7 @@ each('delivers large messages intact', () =>
       last = f.body.length === large.length ? f.body[8_999_999]! : -1
     }
     a!.transport.send(0, 2, large)
-    await b!.until(() => b!.heard.length === 1)
+    await b!.until(() => b!.receivedFrames.length === 1)
     assert.equal(last, 77)
   }),
 )
@@ -73,8 +73,8 @@ each('drops and counts Raft messages and rejects batches while disconnected', ()
       a!.transport.send(0, 2, message(MSG_APP, 1))
       assert.equal(a!.transport.sendBatch(0, 2, 1, 1, new Uint8Array(4)), false)
       await a!.until(() => a!.stateOf(2)!.lastError !== '')
-      const { state, droppedFrames, refusedBatches, lastError } = a!.stateOf(2)!
-      assert.deepEqual([state, droppedFrames, refusedBatches], ['dialing', 1, 1])
+      const { state, droppedFrames, rejectedBatches, lastError } = a!.stateOf(2)!
+      assert.deepEqual([state, droppedFrames, rejectedBatches], ['dialing', 1, 1])
       assert.equal(lastError, 'connection refused by 127.0.0.1:1')
       a!.transport.send(0, 99, message(MSG_APP, 1))
       assert.equal(a!.transport.sendBatch(0, 99, 1, 1, new Uint8Array(4)), false)
@@ -101,26 +101,26 @@ each('a full send queue rejects batches first, then drops Raft messages', () =>
     assert.ok(a!.stateOf(2)!.queuedBytes <= 32 * 1024 * 1024)
     // A vote bypasses the queue, and everything that was accepted arrives.
     a!.transport.send(0, 2, message(MSG_VOTE, 1))
-    await b!.until(() => b!.heard.length === taken + sent)
-    const batches = b!.heard.filter((h) => h.includes('batch'))
+    await b!.until(() => b!.receivedFrames.length === taken + sent)
+    const batches = b!.receivedFrames.filter((h) => h.includes('batch'))
     assert.deepEqual(
       batches,
       Array.from({ length: taken }, (_, i) => `1: batch 1.${i + 1} ${section.length} bytes`),
     )
-    assert.notEqual(b!.heard.at(-1), '1: raft 0 5/1')
+    assert.notEqual(b!.receivedFrames.at(-1), '1: raft 0 5/1')
   }),
 )
 
 each('sends relay frames only to members that support them, and drops them under backpressure', () => {
-  const at = (id: number, level: number) => ({
-    self: { clusterId: CLUSTER, id, name: `r${id}`, level, incarnation: 1 },
+  const at = (id: number, maxClusterVersion: number) => ({
+    self: { clusterId: CLUSTER, id, name: `r${id}`, maxClusterVersion, incarnation: 1 },
   })
   return withMembers([at(1, 3), at(2, 3), at(3, 2)], async (a, b, c) => {
     const { transport } = a!
     // These frames tell `a` their cluster versions.
     for (const other of [b!, c!]) other.transport.send(0, 1, message(MSG_VOTE, 1))
-    await a!.until(() => a!.heard.length === 2)
-    assert.deepEqual(transport.relayed(), [2])
+    await a!.until(() => a!.receivedFrames.length === 2)
+    assert.deepEqual(transport.relayTargets(), [2])
     assert.equal(transport.relay(3, Uint8Array.of(1)), false)
     let got = 0
     b!.onFrame = ({ kind, body }) => {
@@ -152,7 +152,7 @@ each('reports a member that exits, and reconnects to its new incarnation', () =>
       await a!.until(() => a!.events.includes('started 2 2'))
       assert.equal(a!.events.filter((e) => e === 'started 2 1').length, 1)
       a!.transport.send(0, 2, message(MSG_APP, 5))
-      await again.until(() => again.heard.length === 1)
+      await again.until(() => again.receivedFrames.length === 1)
       assert.equal(a!.stateOf(2)!.connects, 6)
     } finally {
       await again.transport.close()
@@ -166,7 +166,7 @@ each('disconnects and redials a member that stops responding', async () => {
     const frame = new Uint8Array(HEADER_BYTES)
     const head = {
       kind: WELCOME,
-      level: 1,
+      maxClusterVersion: 1,
       clusterHigh: 0,
       clusterLow: 0,
       from: 2,
@@ -182,7 +182,7 @@ each('disconnects and redials a member that stops responding', async () => {
   const { port } = mute.address() as AddressInfo
   try {
     await withMembers(
-      [{ security: 'plain', keepaliveMs: 5, missed: 2 }],
+      [{ security: 'plain', keepaliveMs: 5, maxMissedKeepalives: 2 }],
       async (a) => {
         a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
         await a!.until(() => a!.events.includes('down 2 control'))
@@ -199,50 +199,50 @@ each('disconnects and redials a member that stops responding', async () => {
 each('frames carry the term, lease, commit index, disk readiness and echoed timestamp', () =>
   withMembers([{}, {}], async (a, b) => {
     const echoes = new Echoes()
-    echoes.enter(4)
+    echoes.setTerm(4)
     b!.onFrame = (f) => {
-      echoes.stepped(f, false)
+      echoes.recordFrame(f, false)
       assert.deepEqual(
-        [f.term, f.leads, f.notReady, f.leaseAgeMs, f.commit, f.level, f.echoMs],
+        [f.term, f.isLeader, f.diskFailing, f.leaseAgeMs, f.commit, f.maxClusterVersion, f.echoMs],
         [4, true, false, 1.5, 1234, 1, Number.NEGATIVE_INFINITY],
       )
     }
-    a!.says = { term: 4, leads: true, notReady: false, leaseAgeMs: 1.5, commit: 1234 }
+    a!.stampOverrides = { term: 4, isLeader: true, diskFailing: false, leaseAgeMs: 1.5, commit: 1234 }
     const before = performance.now()
     a!.transport.send(0, 2, message(MSG_HEARTBEAT, 1, 4))
     const after = performance.now()
-    await b!.until(() => b!.heard.length === 1)
-    b!.says = { term: 4, leads: false, notReady: true, echoUs: echoes.echoFor(1) }
+    await b!.until(() => b!.receivedFrames.length === 1)
+    b!.stampOverrides = { term: 4, isLeader: false, diskFailing: true, echoUs: echoes.echoFor(1) }
     let echoMs = 0
     a!.onFrame = (f) => {
-      assert.equal(f.notReady, true)
+      assert.equal(f.diskFailing, true)
       echoMs = f.echoMs
     }
     b!.transport.keepalive(0, 1)
-    await a!.until(() => a!.heard.length === 1)
+    await a!.until(() => a!.receivedFrames.length === 1)
     assert.ok(echoMs > before - 0.001 && echoMs <= after, `${before} ${echoMs} ${after}`)
     // An echo of a timestamp that was never sent is invalid.
-    b!.says = { echoUs: 5 }
+    b!.stampOverrides = { echoUs: 5 }
     b!.transport.keepalive(0, 1)
-    await a!.until(() => a!.heard.length === 2)
+    await a!.until(() => a!.receivedFrames.length === 2)
     assert.equal(echoMs, Number.NEGATIVE_INFINITY)
   }),
 )
 
 each('delays an empty append and merges it into the next append', () =>
-  withMembers([{ noticeMs: 60_000 }, { noticeMs: 1 }], async (a, b) => {
+  withMembers([{ emptyAppendDelayMs: 60_000 }, { emptyAppendDelayMs: 1 }], async (a, b) => {
     const append = new Uint8Array(200)
     append.set(message(MSG_APP, 3))
     a!.transport.send(0, 2, message(MSG_APP, 1))
     a!.transport.send(0, 2, message(MSG_APP, 2))
     a!.transport.send(0, 2, message(MSG_APP_RESP, 9))
     a!.transport.send(0, 2, append)
-    await b!.until(() => b!.heard.length === 2)
-    assert.deepEqual(b!.heard, ['1: raft 0 4/9', '1: raft 0 3/3'])
+    await b!.until(() => b!.receivedFrames.length === 2)
+    assert.deepEqual(b!.receivedFrames, ['1: raft 0 4/9', '1: raft 0 3/3'])
     // Without a following append, it is sent after the delay.
     b!.transport.send(0, 1, message(MSG_APP, 4))
-    await a!.until(() => a!.heard.length === 1)
-    assert.deepEqual(a!.heard, ['2: raft 0 3/4'])
+    await a!.until(() => a!.receivedFrames.length === 1)
+    assert.deepEqual(a!.receivedFrames, ['2: raft 0 3/4'])
   }),
 )
 
@@ -255,7 +255,7 @@ each('dials a moved member at its new address and disconnects a removed member',
       a!.transport.setPeers([moved.peer])
       await a!.connected(2)
       a!.transport.send(0, 2, message(MSG_APP, 1))
-      await moved.until(() => moved.heard.length === 1)
+      await moved.until(() => moved.receivedFrames.length === 1)
       moved.transport.setPeers([a!.peer])
       await moved.connected(1)
       a!.transport.setPeers([])
@@ -319,7 +319,7 @@ each('dials a member with a stale DNS record at the address that it connected fr
       b!.transport.setPeers([a!.peer])
       await a!.connected(2)
       a!.transport.send(0, 2, message(MSG_APP, 1))
-      await b!.until(() => b!.heard.length === 1)
+      await b!.until(() => b!.receivedFrames.length === 1)
     },
     true,
   ),
@@ -353,7 +353,7 @@ each('measures the round-trip time with every keepalive', () =>
   withMembers([{ keepaliveMs: 5 }, {}], async (a) => {
     await a!.until(() => a!.stateOf(2)!.rttMs !== null)
     assert.ok(a!.stateOf(2)!.rttMs! >= 0)
-    assert.equal(a!.stateOf(2)!.level, 1)
+    assert.equal(a!.stateOf(2)!.maxClusterVersion, 1)
   }),
 )
 
@@ -361,6 +361,6 @@ const selfOf = (id: number) => ({
   clusterId: '0123456789abcdef0123456789abcdef',
   id,
   name: `r${id}`,
-  level: 1,
+  maxClusterVersion: 1,
   incarnation: 1,
 })

@@ -31,21 +31,21 @@ export type Peer = {
   readonly name: string
   readonly address: Address
   /** An alternative address, dialed alternately with `address`. */
-  readonly elsewhere?: Address
+  readonly alternativeAddress?: Address
 }
 
 /** This replica's identity. `clusterId` is '' before bootstrap, when only queries are served. */
-export type Self = {
+export type LocalIdentity = {
   readonly clusterId: string
   readonly id: number
   readonly name: string
   /** The advertised `host:port`, for members that do not know this replica yet. */
   readonly address?: string
-  readonly level: number
+  readonly maxClusterVersion: number
   /** Number of starts of this replica, persisted before use. */
   readonly incarnation: number
   /** Details of this incarnation. Absent until the replica is a member. */
-  readonly life?: IncarnationInfo
+  readonly incarnationInfo?: IncarnationInfo
 }
 
 /**
@@ -84,15 +84,15 @@ export interface Receiver {
    */
   started(member: number, incarnation: number): void
   /** Called each time a member rejects this replica's dial, for example because this replica was removed. */
-  refused(member: number, refusal: Rejection): void
+  rejected(member: number, rejection: Rejection): void
   /** Called when the state of the connection to a member changes. See `status`. */
   changed(member: number): void
   /** Called when an incoming connection is rejected. */
-  turnedAway(from: string, sentence: string): void
+  onIncomingRejected(from: string, message: string): void
   /** Called for an incoming snapshot stream. Returns its sink or a rejection. */
   stream(begin: StreamBegin): StreamSink | Rejection
   /** Handles a query from an authenticated client, which need not be a member. Resolves with the response. */
-  question(question: Uint8Array): Promise<Uint8Array>
+  onQuery(query: Uint8Array): Promise<Uint8Array>
 }
 
 export type StreamBegin = {
@@ -144,10 +144,10 @@ export interface StreamOut {
  */
 export class StreamFailed extends Error {
   override readonly name = 'StreamFailed'
-  readonly refused: boolean
-  constructor(sentence: string, refused = false) {
-    super(sentence)
-    this.refused = refused
+  readonly rejected: boolean
+  constructor(message: string, refused = false) {
+    super(message)
+    this.rejected = refused
   }
 }
 
@@ -177,12 +177,12 @@ export type PeerStatus = {
   /** Round-trip time of the control channel, or null if it is not measured yet. */
   readonly rttMs: number | null
   /** The highest cluster version that the peer supports, or 0 if it has not been heard from. */
-  readonly level: number
+  readonly maxClusterVersion: number
   /** Time since its last frame, or null if there was none. */
-  readonly heardMsAgo: number | null
+  readonly msSinceContact: number | null
   readonly queuedBytes: number
   readonly droppedFrames: number
-  readonly refusedBatches: number
+  readonly rejectedBatches: number
   readonly sentFrames: number
   readonly sentBytes: number
   /** Number of socket writes. The frames of one loop iteration share a write. */
@@ -193,7 +193,7 @@ export type PeerStatus = {
 }
 
 /** A record of rejected connections, either incoming or `outgoing`. */
-export type RefusedDial = {
+export type RejectedConnectionRecord = {
   /** The client's IP address, or the dialed `host:port` if `outgoing`. */
   readonly from: string
   readonly outgoing: boolean
@@ -204,7 +204,7 @@ export type RefusedDial = {
   readonly wrongKey: boolean
   /** True if a certificate was invalid or missing. */
   readonly certificate: boolean
-  readonly sentence: string
+  readonly message: string
   /** Number of occurrences between `sinceMs` and the latest one at `atMs`. */
   readonly count: number
   readonly sinceMs: number
