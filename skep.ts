@@ -102,8 +102,8 @@ async function completions(args: string[]): Promise<number> {
   const { DISCOVER_WORDS, MULTICAST_WORDS } = await import('./tracker/multicast/common/options.ts')
   return await completionCommand(args, {
     commands: COMMANDS.map(([name, note]) => [name, note]),
-    ...{ configured: ['start', 'tracker'], table: TABLE, own: { start: startFlags() } },
-    words: {
+    ...{ commandsWithOptions: ['start', 'tracker'], table: TABLE, extraFlags: { start: startFlags() } },
+    subcommands: {
       ...{ ctl: CALL_WORDS, bench: ['udp', 'bridge'], publish: PUBLISH_WORDS, swarms: SWARMS_WORDS },
       ...{ agent: [...AGENT_WORDS, ...AGENT_FLAGS], multicast: MULTICAST_WORDS, discover: DISCOVER_WORDS },
     },

@@ -17,9 +17,9 @@ async function waitForFileEvent(path: string, name: string): Promise<void> {
 }
 
 test('adds a .torrent file from the watch directory once, after it is completely written', async (t) => {
-  const home = await folder(t)
-  const watchDir = join(home, 'watched')
-  const { link } = await agent(home, { watchDir })
+  const baseDir = await folder(t)
+  const watchDir = join(baseDir, 'watched')
+  const { link } = await agent(baseDir, { watchDir })
   const torrent = new URL('../wire/testdata/metainfo/v1.torrent', import.meta.url)
   const bytes = await readFile(torrent)
   const path = join(watchDir, 'some.torrent')
@@ -27,38 +27,38 @@ test('adds a .torrent file from the watch directory once, after it is completely
   await writeFile(path, bytes.subarray(0, 100))
   await writeFile(path, bytes)
   await renamed
-  assert.deepEqual((await link.ask({ command: 'list' })).torrents.length, 1)
+  assert.deepEqual((await link.request({ command: 'list' })).torrents.length, 1)
 })
 
 test('downloads a published torrent according to file priorities and keeps its settings across a restart', async (t) => {
-  const [here, there] = [await folder(t), await folder(t)]
-  const seeder = await agent(here)
+  const [dirA, dirB] = [await folder(t), await folder(t)]
+  const seeder = await agent(dirA)
   const data = [randomBytes(300_000), randomBytes(200_000)]
-  await mkdir(join(here, 'files/album'))
-  await writeFile(join(here, 'files/album/one.mp3'), data[0]!)
-  await writeFile(join(here, 'files/album/two.txt'), data[1]!)
-  const path = join(here, 'files/album')
+  await mkdir(join(dirA, 'files/album'))
+  await writeFile(join(dirA, 'files/album/one.mp3'), data[0]!)
+  await writeFile(join(dirA, 'files/album/two.txt'), data[1]!)
+  const path = join(dirA, 'files/album')
   // A hybrid torrent has pad files between its files. They do not count in file indexes.
-  const { infoHash: torrent } = await seeder.link.ask({ command: 'publish', path, version: 'hybrid' })
-  const exported = await seeder.link.ask({ command: 'export', torrent })
+  const { infoHash: torrent } = await seeder.link.request({ command: 'publish', path, version: 'hybrid' })
+  const exported = await seeder.link.request({ command: 'export', torrent })
 
-  const leecher = await agent(there)
+  const leecher = await agent(dirB)
   const { link } = leecher
   const source = { kind: 'torrent', torrent: exported.torrent } as const
-  const added = await link.ask({ command: 'add', source, start: 'paused' })
+  const added = await link.request({ command: 'add', source, start: 'paused' })
   assert.deepEqual(added, { infoHash: torrent, name: 'album', known: false })
-  assert.equal((await link.ask({ command: 'add', source })).known, true)
-  await link.ask({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'skip' }] })
-  await link.ask({ command: 'resume', torrents: [torrent] })
+  assert.equal((await link.request({ command: 'add', source })).known, true)
+  await link.request({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'skip' }] })
+  await link.request({ command: 'resume', torrents: [torrent] })
   await until(link, ({ state }) => state === 'downloading')
-  await link.ask({ command: 'add-peers', torrent, peers: [seeder.peer] })
+  await link.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
   const partly = await until(link, seeding)
   assert.deepEqual([partly.sizeBytes, partly.progress], [data[0]!.length, 1])
-  assert.ok((await readFile(join(there, 'files/album/one.mp3'))).equals(data[0]!))
+  assert.ok((await readFile(join(dirB, 'files/album/one.mp3'))).equals(data[0]!))
 
   // Streaming a file prioritizes the pieces that are still missing.
-  await link.ask({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'low' }] })
-  const media = await link.ask({ command: 'media', torrent, file: 1 })
+  await link.request({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'low' }] })
+  const media = await link.request({ command: 'media', torrent, file: 1 })
   const played = await fetch(`http://${leecher.control}${media.path}`, {
     headers: { range: 'bytes=1000-199999' },
   })
@@ -67,45 +67,45 @@ test('downloads a published torrent according to file priorities and keeps its s
   await until(link, seeding)
 
   const peer = '9.9.9.9:1000'
-  await link.ask({ command: 'prioritize', torrent, peers: [{ peer, priority: 'ban' }], sequential: true })
-  await link.ask({ command: 'limit', torrents: [torrent], down: 5000, up: null })
+  await link.request({ command: 'prioritize', torrent, peers: [{ peer, priority: 'ban' }], sequential: true })
+  await link.request({ command: 'limit', torrents: [torrent], down: 5000, up: null })
   await leecher.stop()
 
-  const again = await agent(there)
-  const kept = await until(again.link, seeding)
-  assert.deepEqual([kept.sequential, kept.downLimit, kept.progress], [true, 5000, 1])
-  await again.link.ask({ command: 'move', torrent, folder: join(there, 'files/done') })
-  await until(again.link, (row) => row.folder === join(there, 'files/done') && seeding(row))
-  assert.equal(existsSync(join(there, 'files/album')), false)
-  await again.link.ask({ command: 'rename', torrent, file: 0, name: 'first.mp3' })
-  await until(again.link, seeding)
-  await writeFile(join(there, 'files/done/album/first.mp3'), randomBytes(300_000))
+  const restarted = await agent(dirB)
+  const restored = await until(restarted.link, seeding)
+  assert.deepEqual([restored.sequential, restored.downLimit, restored.progress], [true, 5000, 1])
+  await restarted.link.request({ command: 'move', torrent, folder: join(dirB, 'files/done') })
+  await until(restarted.link, (row) => row.folder === join(dirB, 'files/done') && seeding(row))
+  assert.equal(existsSync(join(dirB, 'files/album')), false)
+  await restarted.link.request({ command: 'rename', torrent, file: 0, name: 'first.mp3' })
+  await until(restarted.link, seeding)
+  await writeFile(join(dirB, 'files/done/album/first.mp3'), randomBytes(300_000))
   const [, listed] = await Promise.all([
-    again.link.ask({ command: 'verify', torrents: [torrent] }),
-    again.link.ask({ command: 'list' }),
+    restarted.link.request({ command: 'verify', torrents: [torrent] }),
+    restarted.link.request({ command: 'list' }),
   ])
   assert.equal(listed.torrents[0]?.state, 'checking', 'the state is checking as soon as the command returns')
-  assert.equal((await until(again.link, ({ state }) => state === 'downloading')).progress < 1, true)
-  await again.link.ask({ command: 'remove', torrents: [torrent], data: true })
-  assert.deepEqual(await readdir(join(there, 'files/done/album')), ['first.mp3'], 'the edited file stays')
-  assert.deepEqual((await again.link.ask({ command: 'list' })).torrents, [])
+  assert.equal((await until(restarted.link, ({ state }) => state === 'downloading')).progress < 1, true)
+  await restarted.link.request({ command: 'remove', torrents: [torrent], data: true })
+  assert.deepEqual(await readdir(join(dirB, 'files/done/album')), ['first.mp3'], 'the edited file stays')
+  assert.deepEqual((await restarted.link.request({ command: 'list' })).torrents, [])
 })
 
 test('fetches the metadata of a magnet link from a peer, then downloads the selected files', async (t) => {
-  const [here, there] = [await folder(t), await folder(t)]
-  const seeder = await agent(here)
+  const [dirA, dirB] = [await folder(t), await folder(t)]
+  const seeder = await agent(dirA)
   const data = randomBytes(150_000)
-  await mkdir(join(here, 'files/album'))
-  await writeFile(join(here, 'files/album/a'), data)
-  await writeFile(join(here, 'files/album/b'), data)
-  const path = join(here, 'files/album')
-  const { infoHash: torrent, magnet } = await seeder.link.ask({ command: 'publish', path, version: 'v1' })
+  await mkdir(join(dirA, 'files/album'))
+  await writeFile(join(dirA, 'files/album/a'), data)
+  await writeFile(join(dirA, 'files/album/b'), data)
+  const path = join(dirA, 'files/album')
+  const { infoHash: torrent, magnet } = await seeder.link.request({ command: 'publish', path, version: 'v1' })
 
-  const { link } = await agent(there)
+  const { link } = await agent(dirB)
   const source = { kind: 'magnet', magnet: `${magnet}&x.pe=${seeder.peer}&so=1` } as const
-  await link.ask({ command: 'add', source, start: 'metadata' })
+  await link.request({ command: 'add', source, start: 'metadata' })
   await until(link, ({ state }) => state === 'paused')
-  const { files } = await link.ask({ command: 'show', torrent, parts: ['files'] })
+  const { files } = await link.request({ command: 'show', torrent, parts: ['files'] })
   assert.deepEqual(
     files!.map((file) => [file.path, file.priority]),
     [
@@ -113,60 +113,60 @@ test('fetches the metadata of a magnet link from a peer, then downloads the sele
       ['b', 'normal'],
     ],
   )
-  await link.ask({ command: 'resume', torrents: [torrent] })
+  await link.request({ command: 'resume', torrents: [torrent] })
   assert.equal((await until(link, seeding)).sizeBytes, data.length)
-  assert.ok((await readFile(join(there, 'files/album/b'))).equals(data))
+  assert.ok((await readFile(join(dirB, 'files/album/b'))).equals(data))
   // A paused torrent still reports its progress and pieces.
-  await link.ask({ command: 'pause', torrents: [torrent] })
+  await link.request({ command: 'pause', torrents: [torrent] })
   const peer = (priority: 'ban' | 'normal') => ({ peers: [{ peer: seeder.peer, priority }] })
   const wanted = [{ file: 0, priority: 'normal' as const }]
-  await link.ask({ command: 'prioritize', torrent, files: wanted, ...peer('ban') })
+  await link.request({ command: 'prioritize', torrent, files: wanted, ...peer('ban') })
   const { progress } = await until(link, ({ state }) => state === 'paused')
   assert.ok(progress > 0.4 && progress < 0.6, `progress is ${progress}`)
-  const { pieces } = await link.ask({ command: 'show', torrent, parts: ['pieces'] })
+  const { pieces } = await link.request({ command: 'show', torrent, parts: ['pieces'] })
   assert.match(pieces!.have, /[^A=]/)
   // The agent reconnects to a peer as soon as its ban is lifted.
-  await link.ask({ command: 'resume', torrents: [torrent] })
+  await link.request({ command: 'resume', torrents: [torrent] })
   await until(link, ({ state }) => state === 'downloading')
-  await link.ask({ command: 'prioritize', torrent, ...peer('normal') })
-  const whole = await until(link, seeding)
-  assert.equal(whole.sizeBytes, 2 * data.length)
-  await link.ask({ command: 'verify', torrents: [torrent] })
-  const { torrents } = await link.ask({ command: 'list' })
-  assert.equal(torrents[0]!.downloadedBytes, whole.downloadedBytes, 'the transfer counters never decrease')
+  await link.request({ command: 'prioritize', torrent, ...peer('normal') })
+  const completed = await until(link, seeding)
+  assert.equal(completed.sizeBytes, 2 * data.length)
+  await link.request({ command: 'verify', torrents: [torrent] })
+  const { torrents } = await link.request({ command: 'list' })
+  assert.equal(torrents[0]!.downloadedBytes, completed.downloadedBytes, 'the transfer counters never decrease')
   // A .torrent file already contains the metadata, so the torrent pauses immediately.
-  const { torrent: bytes } = await link.ask({ command: 'export', torrent })
-  await link.ask({ command: 'remove', torrents: [torrent], data: true })
-  await link.ask({ command: 'add', source: { kind: 'torrent', torrent: bytes }, start: 'metadata' })
+  const { torrent: bytes } = await link.request({ command: 'export', torrent })
+  await link.request({ command: 'remove', torrents: [torrent], data: true })
+  await link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes }, start: 'metadata' })
   assert.equal((await until(link, ({ state }) => state !== 'checking')).state, 'paused')
 })
 
 test('stores two torrents with the same name and different content in separate directories', async (t) => {
-  const [here, there] = [await folder(t), await folder(t)]
-  const [seeder, leecher] = [await agent(here), await agent(there)]
+  const [dirA, dirB] = [await folder(t), await folder(t)]
+  const [seeder, leecher] = [await agent(dirA), await agent(dirB)]
   const data = [randomBytes(90_000), randomBytes(40_000)]
   for (const [i, bytes] of data.entries()) {
-    const path = join(here, 'files', String(i), 'album')
+    const path = join(dirA, 'files', String(i), 'album')
     await mkdir(path, { recursive: true })
     await writeFile(join(path, 'song'), bytes)
-    const { infoHash: torrent } = await seeder.link.ask({ command: 'publish', path })
-    const exported = await seeder.link.ask({ command: 'export', torrent })
-    await leecher.link.ask({ command: 'add', source: { kind: 'torrent', torrent: exported.torrent } })
-    await leecher.link.ask({ command: 'add-peers', torrent, peers: [seeder.peer] })
+    const { infoHash: torrent } = await seeder.link.request({ command: 'publish', path })
+    const exported = await seeder.link.request({ command: 'export', torrent })
+    await leecher.link.request({ command: 'add', source: { kind: 'torrent', torrent: exported.torrent } })
+    await leecher.link.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
     await until(leecher.link, (row) => row.infoHash === torrent && seeding(row))
   }
-  assert.ok((await readFile(join(there, 'files/album/song'))).equals(data[0]!))
-  assert.ok((await readFile(join(there, 'files/album (2)/song'))).equals(data[1]!))
+  assert.ok((await readFile(join(dirB, 'files/album/song'))).equals(data[0]!))
+  assert.ok((await readFile(join(dirB, 'files/album (2)/song'))).equals(data[1]!))
 })
 
 test('accepts only allowed host names on the control port', async (t) => {
   const { control } = await agent(await folder(t), { controlNames: ['Agent.home'] })
   const [host, port] = control.split(':')
-  const ask = async (name: string): Promise<number> => {
-    const asked = request({ host, port, path: '/livez', headers: { host: `${name}:${port}` } }).end()
-    const [response] = await once(asked, 'response')
+  const statusFor = async (name: string): Promise<number> => {
+    const outgoing = request({ host, port, path: '/livez', headers: { host: `${name}:${port}` } }).end()
+    const [response] = await once(outgoing, 'response')
     response.resume()
     return response.statusCode
   }
-  assert.deepEqual([await ask('agent.home'), await ask('agent.home.example')], [200, 403])
+  assert.deepEqual([await statusFor('agent.home'), await statusFor('agent.home.example')], [200, 403])
 })

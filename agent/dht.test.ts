@@ -19,20 +19,20 @@ test('downloads a trackerless magnet link, also after a restart with an unreacha
     ...{ host: HOST, port: 0, bootstrap: [], mode: 'on', saved: null, readOnly: false, warn: () => {} },
   })
   t.after(() => bootstrapNode.close())
-  const [here, there] = [await folder(t), await folder(t)]
-  const seeder = await agent(here, { dht: 'fallback', dhtBootstrap: [`${HOST}:${bootstrapNode.port}`] })
-  let leecher = await agent(there, { dht: 'fallback', dhtBootstrap: [`${HOST}:${bootstrapNode.port}`] })
+  const [dirA, dirB] = [await folder(t), await folder(t)]
+  const seeder = await agent(dirA, { dht: 'fallback', dhtBootstrap: [`${HOST}:${bootstrapNode.port}`] })
+  let leecher = await agent(dirB, { dht: 'fallback', dhtBootstrap: [`${HOST}:${bootstrapNode.port}`] })
   for (const name of ['one', 'two']) {
     const data = randomBytes(100_000)
-    await writeFile(join(here, 'files', name), data)
-    const path = join(here, 'files', name)
-    const { magnet } = await seeder.link.ask({ command: 'publish', path })
+    await writeFile(join(dirA, 'files', name), data)
+    const path = join(dirA, 'files', name)
+    const { magnet } = await seeder.link.request({ command: 'publish', path })
     assert.doesNotMatch(magnet, /[&]tr=|x\.pe/)
-    await leecher.link.ask({ command: 'add', source: { kind: 'magnet', magnet } })
+    await leecher.link.request({ command: 'add', source: { kind: 'magnet', magnet } })
     await until(leecher.link, (row) => row.name === name && seeding(row))
-    assert.ok((await readFile(join(there, 'files', name))).equals(data))
+    assert.ok((await readFile(join(dirB, 'files', name))).equals(data))
     await leecher.stop()
-    leecher = await agent(there, { dht: 'fallback', dhtBootstrap: [`${HOST}:1`], dhtReadOnly: true })
+    leecher = await agent(dirB, { dht: 'fallback', dhtBootstrap: [`${HOST}:1`], dhtReadOnly: true })
   }
 })
 
@@ -40,13 +40,13 @@ test('queries the DHT for a public torrent but not for a private one', async (t)
   const bootstrapNode = createSocket('udp4').bind(0, HOST)
   t.after(() => bootstrapNode.close())
   await once(bootstrapNode, 'listening')
-  const home = await folder(t)
-  const { link } = await agent(home, { dht: 'on', dhtBootstrap: [`${HOST}:${bootstrapNode.address().port}`] })
+  const baseDir = await folder(t)
+  const { link } = await agent(baseDir, { dht: 'on', dhtBootstrap: [`${HOST}:${bootstrapNode.address().port}`] })
   const publish = async (name: string, isPrivate: boolean): Promise<string> => {
-    const path = join(home, 'files', name)
+    const path = join(baseDir, 'files', name)
     await writeFile(path, name)
     const command = { command: 'publish', path, private: isPrivate, version: 'v1' } as const
-    return (await link.ask(command)).infoHash
+    return (await link.request(command)).infoHash
   }
   await publish('private', true)
   const open = await publish('open', false)
@@ -55,10 +55,10 @@ test('queries the DHT for a public torrent but not for a private one', async (t)
   for await (const [bytes, { address, port }] of on(bootstrapNode, 'message')) {
     const message = decodeDht(bytes)
     if (message?.kind !== 'query') continue
-    const { transaction, question } = message
+    const { transaction, query } = message
     bootstrapNode.send(encodeDhtResponse(transaction, { id }, { address, port }), port, address)
-    if (question.method !== 'get_peers') continue
-    assert.equal(Buffer.from(question.target).toString('hex'), open)
+    if (query.method !== 'get_peers') continue
+    assert.equal(Buffer.from(query.target).toString('hex'), open)
     break
   }
 })

@@ -10,24 +10,24 @@ import { test } from 'node:test'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
 test('a torrent waits for its missing directory while a torrent in another directory keeps seeding', async (t) => {
-  const home = await folder(t)
-  const first = await agent(home)
+  const baseDir = await folder(t)
+  const first = await agent(baseDir)
   for (const name of ['gone', 'there']) {
-    await mkdir(join(home, 'files', name))
-    await writeFile(join(home, 'files', name, 'data'), randomBytes(100_000))
-    const { infoHash } = await first.link.ask({ command: 'publish', path: join(home, 'files', name, 'data') })
+    await mkdir(join(baseDir, 'files', name))
+    await writeFile(join(baseDir, 'files', name, 'data'), randomBytes(100_000))
+    const { infoHash } = await first.link.request({ command: 'publish', path: join(baseDir, 'files', name, 'data') })
     await until(first.link, (row) => row.infoHash === infoHash && seeding(row))
   }
   await first.stop()
-  const [gone, away] = [join(home, 'files/gone'), join(home, 'away')]
-  await rename(gone, away)
+  const [missingDir, movedDir] = [join(baseDir, 'files/gone'), join(baseDir, 'away')]
+  await rename(missingDir, movedDir)
 
-  const { link } = await agent(home)
-  const waits = await until(link, ({ problem }) => problem !== null)
-  assert.deepEqual([waits.folder, waits.state], [gone, 'failed'])
-  assert.match(waits.problem!, /is its disk connected\?/)
-  assert.equal((await until(link, seeding)).folder, join(home, 'files/there'))
-  assert.equal(existsSync(gone), false)
-  await rename(away, gone)
-  assert.equal((await until(link, (row) => row.folder === gone && seeding(row))).problem, null)
+  const { link } = await agent(baseDir)
+  const waiting = await until(link, ({ problem }) => problem !== null)
+  assert.deepEqual([waiting.folder, waiting.state], [missingDir, 'failed'])
+  assert.match(waiting.problem!, /is its disk connected\?/)
+  assert.equal((await until(link, seeding)).folder, join(baseDir, 'files/there'))
+  assert.equal(existsSync(missingDir), false)
+  await rename(movedDir, missingDir)
+  assert.equal((await until(link, (row) => row.folder === missingDir && seeding(row))).problem, null)
 })

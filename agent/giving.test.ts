@@ -5,8 +5,8 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
-import { noticeOf } from '@skep/wire/agent/notification.ts'
-import { isOnlySeed, slowLimit } from '@skep/wire/agent/seeding.ts'
+import { notificationFor } from '@skep/wire/agent/notification.ts'
+import { isOnlySeed, slowSeedingLimit } from '@skep/wire/agent/seeding.ts'
 import { NotificationDetector } from './push/events.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
@@ -32,51 +32,51 @@ const ROW: TorrentRow = {
 }
 
 test('keeps labels across a restart, and slows and marks a torrent that has reached the ratio', async (t) => {
-  const [here, there] = [await folder(t), await folder(t)]
-  const seeder = await agent(here)
-  await writeFile(join(here, 'files/song'), Buffer.alloc(100_000, 7))
-  const { infoHash: torrent } = await seeder.link.ask({ command: 'publish', path: join(here, 'files/song') })
-  const { torrent: bytes } = await seeder.link.ask({ command: 'export', torrent })
+  const [dirA, dirB] = [await folder(t), await folder(t)]
+  const seeder = await agent(dirA)
+  await writeFile(join(dirA, 'files/song'), Buffer.alloc(100_000, 7))
+  const { infoHash: torrent } = await seeder.link.request({ command: 'publish', path: join(dirA, 'files/song') })
+  const { torrent: bytes } = await seeder.link.request({ command: 'export', torrent })
   const source = { kind: 'torrent', torrent: bytes } as const
-  const leecher = await agent(there)
-  await leecher.link.ask({ command: 'add', source, labels: ['music', 'new'] })
+  const leecher = await agent(dirB)
+  await leecher.link.request({ command: 'add', source, labels: ['music', 'new'] })
   await until(leecher.link, ({ state }) => state === 'downloading')
-  await leecher.link.ask({ command: 'add-peers', torrent, peers: [seeder.peer] })
+  await leecher.link.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
   await until(leecher.link, seeding)
   const torrents = [torrent]
-  await leecher.link.ask({ command: 'label', torrents, add: ['1987'], remove: ['new'] })
-  await assert.rejects(leecher.link.ask({ command: 'label', torrents, add: ['a,b'] }), /no comma/)
+  await leecher.link.request({ command: 'label', torrents, add: ['1987'], remove: ['new'] })
+  await assert.rejects(leecher.link.request({ command: 'label', torrents, add: ['a,b'] }), /no comma/)
 
-  await seeder.link.ask({ command: 'settings', slowSeeding: { ratio: 0.9, up: 2048 } })
+  await seeder.link.request({ command: 'settings', slowSeeding: { ratio: 0.9, up: 2048 } })
   assert.equal((await until(seeder.link, ({ slowed }) => slowed)).state, 'seeding')
-  await seeder.link.ask({ command: 'settings', slowSeeding: null })
+  await seeder.link.request({ command: 'settings', slowSeeding: null })
   await until(seeder.link, ({ slowed }) => !slowed)
 
   await leecher.stop()
-  assert.deepEqual((await until((await agent(there)).link, seeding)).labels, ['music', '1987'])
+  assert.deepEqual((await until((await agent(dirB)).link, seeding)).labels, ['music', '1987'])
 })
 
 test('never slows the only seed of a swarm', () => {
   const rule = { ratio: 2, up: 5000 }
-  assert.equal(slowLimit(rule, ROW), 5000)
-  assert.equal(slowLimit(null, ROW), null)
-  assert.equal(slowLimit({ ...rule, ratio: 2.1 }, ROW), null)
+  assert.equal(slowSeedingLimit(rule, ROW), 5000)
+  assert.equal(slowSeedingLimit(null, ROW), null)
+  assert.equal(slowSeedingLimit({ ...rule, ratio: 2.1 }, ROW), null)
   const only = { ...ROW, seeders: 1 }
   assert.equal(isOnlySeed(only), true)
-  assert.equal(slowLimit(rule, only), null)
+  assert.equal(slowSeedingLimit(rule, only), null)
   assert.equal(isOnlySeed({ ...only, leechers: 0 }), false)
 })
 
 test('notifies once of completion or failure, but not of existing data or a flapping error', () => {
-  const arriving: TorrentRow = { ...ROW, state: 'downloading', completedAt: null }
-  const full = { ...arriving, problem: 'the disk is full' }
-  const news = new NotificationDetector()
-  const kinds = (row: TorrentRow, nowMs: number): string[] => news.look([row], nowMs).map(({ kind }) => kind)
-  assert.deepEqual(kinds(arriving, 0), [])
+  const downloading: TorrentRow = { ...ROW, state: 'downloading', completedAt: null }
+  const full = { ...downloading, problem: 'the disk is full' }
+  const detector = new NotificationDetector()
+  const kinds = (row: TorrentRow, nowMs: number): string[] => detector.detect([row], nowMs).map(({ kind }) => kind)
+  assert.deepEqual(kinds(downloading, 0), [])
   assert.deepEqual(kinds(full, 1), ['failed'])
-  assert.deepEqual(kinds(arriving, 2), [])
+  assert.deepEqual(kinds(downloading, 2), [])
   assert.deepEqual(kinds(full, 3), [])
   assert.deepEqual(kinds(ROW, 4), ['done'])
   assert.deepEqual(kinds({ ...ROW, uploadedBytes: 9 }, 5), [])
-  assert.equal(noticeOf(undefined, { ...ROW, downloadedBytes: 0 }), null)
+  assert.equal(notificationFor(undefined, { ...ROW, downloadedBytes: 0 }), null)
 })

@@ -15,7 +15,7 @@ describe('file names', {
   ...CONCURRENT,
   skip: process.platform !== 'linux' && 'linux: the test runs only on Linux',
 }, () => {
-  for (const [what, torrent] of Object.entries({
+  for (const [title, torrent] of Object.entries({
     'characters that Windows forbids': withPaths('Live: 1999', ['Why?.flac', '"a" <b> |*']),
     'trailing dots and spaces': withPaths('R.E.M.', ['a', 'b. /c...', ' d ']),
     'Windows device names': withPaths('src', ['aux.c', 'CON', 'nul/com1.txt']),
@@ -24,13 +24,13 @@ describe('file names', {
     'names of 255 bytes': withPaths('d'.repeat(255), [`${'f'.repeat(251)}.mkv`, '語'.repeat(85)]),
     'paths of 2000 bytes': withPaths('deep', [`${`${'d'.repeat(199)}/`.repeat(10)}file`]),
   })) {
-    test(`a library with ${what} is seeded as it is`, async (t) => {
+    test(`a library with ${title} is seeded as it is`, async (t) => {
       const f = await Fixture.start(t, filesOf(torrent))
       assert.equal((await f.add(torrent)).state, 'seeding')
       f.assertFiles(filesOf(torrent))
     })
 
-    test(`a download keeps ${what}, also when it moves`, async (t) => {
+    test(`a download keeps ${title}, also when it moves`, async (t) => {
       const f = await Fixture.start(t)
       await f.download(torrent)
       f.assertFiles(filesOf(torrent))
@@ -83,7 +83,7 @@ describe('file names', {
 })
 
 describe('symlinks', CONCURRENT, () => {
-  for (const [what, links] of Object.entries({
+  for (const [title, links] of Object.entries({
     'the top directory': ['album'],
     'a file and a subdirectory': ['album/one.flac', 'album/cd2'],
   })) {
@@ -93,18 +93,18 @@ describe('symlinks', CONCURRENT, () => {
       assert.equal((await f.add(torrent)).state, 'seeding')
     }
 
-    test(`a peer downloads through links to ${what}`, async (t) => {
+    test(`a peer downloads through links to ${title}`, async (t) => {
       const [f, peer, torrent] = [await Fixture.start(t), await Fixture.start(t), album()]
       await linked(f, torrent)
       await peer.add(torrent)
-      const { listenPort } = (await f.link.ask({ command: 'list' })).agent
+      const { listenPort } = (await f.link.request({ command: 'list' })).agent
       const peers = [`127.0.0.1:${listenPort}`]
-      await peer.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers })
+      await peer.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
       await peer.assertComplete(torrent)
       f.assertFiles({})
     })
 
-    test(`rename, move and remove leave the targets of links to ${what} alone`, async (t) => {
+    test(`rename, move and remove leave the targets of links to ${title} alone`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), album()]
       await linked(f, torrent)
       await f.rename(torrent, 1, 'renamed').catch(() => {})
@@ -124,13 +124,13 @@ describe('symlinks', CONCURRENT, () => {
     f.assertFiles(filesOf(torrent), f.outside)
   })
 
-  for (const [what, link, target] of [
+  for (const [title, link, target] of [
     ['an empty directory', 'album', ''],
     ['an empty subdirectory', 'album/cd2', ''],
     ['a missing directory', 'album', 'missing'],
     ['a missing file', 'album/one.flac', 'missing'],
   ] as const)
-    test(`nothing is written through a link to ${what} outside`, async (t) => {
+    test(`nothing is written through a link to ${title} outside`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), album()]
       f.symlink(join(f.outside, target), link)
       await f.download(torrent)
@@ -180,12 +180,12 @@ describe('symlinks', CONCURRENT, () => {
 })
 
 describe('reusing data', CONCURRENT, () => {
-  for (const [what, nfoBytes] of [
+  for (const [title, nfoBytes] of [
     ['the same length', 700],
     ['another length', 900],
   ] as const)
     for (const position of ['before', 'after'])
-      test(`the same film with another .nfo of ${what} ${position} it is reused`, async (t) => {
+      test(`the same film with another .nfo of ${title} ${position} it is reused`, async (t) => {
         const data = randomBytes(10 * PIECE_BYTES + 5000)
         const release = (nfo: Buffer): TestTorrent =>
           testTorrent(
@@ -218,14 +218,14 @@ describe('reusing data', CONCURRENT, () => {
     await f.assertComplete(torrent)
   })
 
-  for (const when of ['running', 'stopped'])
-    test(`move finds data that the user moved while the agent was ${when}`, async (t) => {
+  for (const state of ['running', 'stopped'])
+    test(`move finds data that the user moved while the agent was ${state}`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), album()]
       await f.download(torrent, { folder: f.path('old') })
-      if (when === 'stopped') await f.stop()
+      if (state === 'stopped') await f.stop()
       fs.cpSync(f.path('old'), f.shared, { recursive: true })
       fs.rmSync(f.path('old'), { recursive: true })
-      if (when === 'stopped') await f.restart()
+      if (state === 'stopped') await f.restart()
       await f.move(torrent, f.shared)
       await f.assertComplete(torrent)
       f.assertFiles(filesOf(torrent), f.shared)

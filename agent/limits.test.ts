@@ -10,7 +10,7 @@ import { test } from 'node:test'
 import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { readMagnet } from '@skep/wire/bittorrent/magnet.ts'
-import type { AgentRequest, Link } from './commands/connection.ts'
+import type { AgentRequest, AgentClient } from './commands/connection.ts'
 import { namesOf, POSIX_RULES } from './storage/fs/names.ts'
 import { readTorrent } from './session/sources.ts'
 import { hash } from './storage/hashing/hash.ts'
@@ -19,10 +19,10 @@ import { agent, folder, seeding, until } from './whole.case.ts'
 const DATA = Buffer.from('hello')
 const INFO = { name: 'a', length: DATA.length, 'piece length': 16_384, pieces: hash('sha1', DATA) }
 
-const add = (link: Link, bytes: Uint8Array) =>
-  link.ask({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() } })
-const exported = async (link: Link, torrent: string): Promise<Buffer> =>
-  Buffer.from((await link.ask({ command: 'export', torrent })).torrent, 'base64')
+const add = (link: AgentClient, bytes: Uint8Array) =>
+  link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() } })
+const exported = async (link: AgentClient, torrent: string): Promise<Buffer> =>
+  Buffer.from((await link.request({ command: 'export', torrent })).torrent, 'base64')
 const nested = (depth: number): Encodable => (depth === 0 ? 0 : [nested(depth - 1)])
 
 test('a .torrent file of 32 MiB is added and exported; one more byte is rejected', async (t) => {
@@ -37,19 +37,19 @@ test('a .torrent file of 32 MiB is added and exported; one more byte is rejected
 })
 
 test('metadata at the limits survives a restart, although its .torrent file exceeds them', async (t) => {
-  const home = await folder(t)
+  const baseDir = await folder(t)
   const info = encode({ ...INFO, extra: nested(METAINFO_LIMITS.depth - 1) })
   const infoHash = hash('sha1', info).toHex()
-  const first = await agent(home)
-  await first.link.ask({
+  const first = await agent(baseDir)
+  await first.link.request({
     command: 'add',
     source: { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${infoHash}` },
   })
   await first.stop()
   // As the agent stores metadata from peers.
   const stored = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e')])
-  await writeFile(join(home, `data/torrents/${infoHash}.torrent`), stored)
-  assert.ok((await exported((await agent(home)).link, infoHash)).equals(stored))
+  await writeFile(join(baseDir, `data/torrents/${infoHash}.torrent`), stored)
+  assert.ok((await exported((await agent(baseDir)).link, infoHash)).equals(stored))
 })
 
 test('lists and texts in commands are accepted at their limits, and rejected by name one past them', async (t) => {
@@ -76,16 +76,16 @@ test('lists and texts in commands are accepted at their limits, and rejected by 
     ['up', Number.MAX_SAFE_INTEGER, (up) => ({ command: 'limit', up })],
   ]
   for (const [field, max, command] of limits) {
-    await link.ask(command(max))
-    await assert.rejects(link.ask(command(max + 1)), ({ message }: Error) => message.startsWith(`${field}: `))
+    await link.request(command(max))
+    await assert.rejects(link.request(command(max + 1)), ({ message }: Error) => message.startsWith(`${field}: `))
   }
 })
 
 test('a very long name is shortened in the list and in the magnet link', async (t) => {
   const { link } = await agent(await folder(t))
   const { infoHash: torrent } = await add(link, encode({ info: { ...INFO, name: 'é'.repeat(100_000) } }))
-  assert.equal((await link.ask({ command: 'list' })).torrents[0]!.name, 'é'.repeat(1024))
-  assert.ok(readMagnet((await link.ask({ command: 'export', torrent })).magnet).ok)
+  assert.equal((await link.request({ command: 'list' })).torrents[0]!.name, 'é'.repeat(1024))
+  assert.ok(readMagnet((await link.request({ command: 'export', torrent })).magnet).ok)
 })
 
 test('an invalid tracker URL after a valid one is shown as failing', async (t) => {
@@ -93,19 +93,19 @@ test('an invalid tracker URL after a valid one is shown as failing', async (t) =
   const tiers = [['udp://127.0.0.1:9'], ['tracker.example:80/announce']]
   const { infoHash: torrent } = await add(link, encode({ info: INFO, 'announce-list': tiers }))
   const { state } = await until(link, ({ state }) => state !== 'checking')
-  const { trackers } = await link.ask({ command: 'show', torrent, parts: ['trackers'] })
+  const { trackers } = await link.request({ command: 'show', torrent, parts: ['trackers'] })
   assert.equal(state, 'downloading')
   assert.match(trackers![1]!.problem!, /does not start with udp/)
 })
 
 test('publish rejects names that the parser tolerates in the torrents of others', async (t) => {
-  const home = await folder(t)
-  const { link } = await agent(home)
-  const path = join(home, 'files/a')
+  const baseDir = await folder(t)
+  const { link } = await agent(baseDir)
+  const path = join(baseDir, 'files/a')
   await writeFile(path, DATA)
   for (const name of ['.', '..', 'a\0b', 'a/b'])
     await assert.rejects(
-      link.ask({ command: 'publish', path, name, version: 'hybrid' }),
+      link.request({ command: 'publish', path, name, version: 'hybrid' }),
       /choose another one/,
     )
 })
@@ -113,31 +113,31 @@ test('publish rejects names that the parser tolerates in the torrents of others'
 test('a URL with port 0 is rejected with the reason', async (t) => {
   const { link } = await agent(await folder(t))
   const source = { kind: 'url', url: 'http://127.0.0.1:0/a.torrent' } as const
-  await assert.rejects(link.ask({ command: 'add', source }), /no valid host and port/)
+  await assert.rejects(link.request({ command: 'add', source }), /no valid host and port/)
 })
 
 test('an irregular torrent is downloaded inside its folder, and keeps its info-hash over a restart', async (t) => {
-  const [here, there] = [await folder(t), await folder(t)]
+  const [dirA, dirB] = [await folder(t), await folder(t)]
   const files = [{ length: DATA.length, path: ['', '..', 'a'] }]
   const info = encode({ ...INFO, name: '../AC/DC', length: undefined, files })
   const bytes = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e\r\n')])
   const path = join('files', ...namesOf(readTorrent(bytes).file!.contents, POSIX_RULES)[0]!)
   assert.equal(path.split(sep).length, 4)
-  await mkdir(dirname(join(here, path)), { recursive: true })
-  await writeFile(join(here, path), DATA)
-  const seeder = await agent(here)
+  await mkdir(dirname(join(dirA, path)), { recursive: true })
+  await writeFile(join(dirA, path), DATA)
+  const seeder = await agent(dirA)
   const { infoHash: torrent } = await add(seeder.link, bytes)
   assert.equal(torrent, hash('sha1', info).toHex())
   await until(seeder.link, seeding)
 
-  const first = await agent(there)
+  const first = await agent(dirB)
   await add(first.link, bytes)
   await until(first.link, ({ state }) => state === 'downloading')
-  await first.link.ask({ command: 'add-peers', torrent, peers: [seeder.peer] })
+  await first.link.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
   await until(first.link, seeding)
-  assert.deepEqual(await readFile(join(there, path)), DATA)
+  assert.deepEqual(await readFile(join(dirB, path)), DATA)
   await first.stop()
-  const { link } = await agent(there)
+  const { link } = await agent(dirB)
   await until(link, seeding)
   assert.equal(readTorrent(await exported(link, torrent)).infoHashV1!.toHex(), torrent)
 })
@@ -153,11 +153,11 @@ test('a .torrent file that holds only a magnet link is added as that link', asyn
 })
 
 test('a rejected background promise is logged, and does not end the process', async (t) => {
-  const home = await folder(t)
+  const baseDir = await folder(t)
   const inject = `data:text/javascript,process.stdin.once('data', () => Promise.reject(new Error('injected')))`
   const skep = join(import.meta.dirname, '../skep.ts')
   const flags = '--dht=off --lsd=off --listen-host=127.0.0.1 --listen-port=0 --control-port=0'.split(' ')
-  const child = spawn(process.execPath, ['--import', inject, skep, 'agent', ...flags], { cwd: home })
+  const child = spawn(process.execPath, ['--import', inject, skep, 'agent', ...flags], { cwd: baseDir })
   t.after(() => child.kill('SIGKILL'))
   let log = ''
   for await (const line of createInterface({ input: child.stdout })) {

@@ -19,16 +19,16 @@ import { agent, folder, seeding, until } from './whole.case.ts'
 const EVERYWHERE = { lsd: true, listenHost: '0.0.0.0' }
 
 test('finds peers for a trackerless torrent on the local network', async (t) => {
-  const [here, there] = [await folder(t), await folder(t)]
-  const [seeder, leecher] = [await agent(here, EVERYWHERE), await agent(there, EVERYWHERE)]
+  const [dirA, dirB] = [await folder(t), await folder(t)]
+  const [seeder, leecher] = [await agent(dirA, EVERYWHERE), await agent(dirB, EVERYWHERE)]
   const data = randomBytes(100_000)
-  const path = join(here, 'files', 'one')
+  const path = join(dirA, 'files', 'one')
   await writeFile(path, data)
-  const { infoHash } = await seeder.link.ask({ command: 'publish', path })
-  const { torrent } = await seeder.link.ask({ command: 'export', torrent: infoHash })
-  await leecher.link.ask({ command: 'add', source: { kind: 'torrent', torrent } })
+  const { infoHash } = await seeder.link.request({ command: 'publish', path })
+  const { torrent } = await seeder.link.request({ command: 'export', torrent: infoHash })
+  await leecher.link.request({ command: 'add', source: { kind: 'torrent', torrent } })
   await until(leecher.link, seeding)
-  assert.ok((await readFile(join(there, 'files', 'one'))).equals(data))
+  assert.ok((await readFile(join(dirB, 'files', 'one'))).equals(data))
 })
 
 test('uses LSD and PEX for a public torrent but not for a private one', async (t) => {
@@ -37,19 +37,19 @@ test('uses LSD and PEX for a public torrent but not for a private one', async (t
   await once(group, 'listening')
   for (const { family, address } of currentLinks())
     if (family === 4) group.addMembership(LSD_GROUP_4, address)
-  const home = await folder(t)
-  const { link, listenPort } = await agent(home, EVERYWHERE)
+  const baseDir = await folder(t)
+  const { link, listenPort } = await agent(baseDir, EVERYWHERE)
   const publish = async (name: string, isPrivate: boolean): Promise<string> => {
-    const path = join(home, 'files', name)
+    const path = join(baseDir, 'files', name)
     await writeFile(path, randomBytes(100))
-    return (await link.ask({ command: 'publish', path, private: isPrivate, version: 'v1' })).infoHash
+    return (await link.request({ command: 'publish', path, private: isPrivate, version: 'v1' })).infoHash
   }
   // The private torrent is added first, so an announce for it would arrive first.
   const [secret, open] = [await publish('private', true), await publish('open', false)]
   for await (const [bytes] of on(group, 'message')) {
-    const heard = (decodeLocalAnnounce(bytes)?.infoHashes ?? []).map((infoHash) => infoHash.toHex())
-    assert.ok(!heard.includes(secret))
-    if (heard.includes(open)) break
+    const announced = (decodeLocalAnnounce(bytes)?.infoHashes ?? []).map((infoHash) => infoHash.toHex())
+    assert.ok(!announced.includes(secret))
+    if (announced.includes(open)) break
   }
   assert.equal(await advertisesPex(listenPort, secret), false)
   assert.equal(await advertisesPex(listenPort, open), true)

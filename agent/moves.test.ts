@@ -25,15 +25,15 @@ const options = { skip: !twoDisks && 'shm: needs /dev/shm as a second file syste
 const FILES = 200
 
 async function published(t: TestContext) {
-  const home = await folder(t)
+  const baseDir = await folder(t)
   const other = mkdtempSync(join(SHM, 'skep-moves-'))
   t.after(() => rmSync(other, { recursive: true }))
-  const open = () => agent(home, { shareDirs: [other] })
+  const open = () => agent(baseDir, { shareDirs: [other] })
   const opened = await open()
-  const files = join(home, 'files')
+  const files = join(baseDir, 'files')
   mkdirSync(join(files, 'film'))
   for (let i = 0; i < FILES; i++) writeFileSync(join(files, 'film', String(i)), `film ${i}`)
-  const { infoHash } = await opened.link.ask({ command: 'publish', path: join(files, 'film'), version: 'v1' })
+  const { infoHash } = await opened.link.request({ command: 'publish', path: join(files, 'film'), version: 'v1' })
   await until(opened.link, seeding)
   return { ...opened, open, torrent: infoHash, files, other }
 }
@@ -54,18 +54,18 @@ test(
     const { link, stop, open, torrent, files, other } = await published(t)
     const pauseMidway = async (): Promise<void> => {
       const copying = copyStarted(other)
-      const moved = link.ask({ command: 'move', torrent, folder: other }).then(
+      const moved = link.request({ command: 'move', torrent, folder: other }).then(
         () => assert.equal(count(other), FILES),
         (error: Error) => assert.match(error.message, /interrupted; run it again to finish/),
       )
       await copying
-      await link.ask({ command: 'pause', torrents: [torrent] })
+      await link.request({ command: 'pause', torrents: [torrent] })
       await moved
     }
     await pauseMidway()
-    await link.ask({ command: 'move', torrent, folder: other })
+    await link.request({ command: 'move', torrent, folder: other })
     assert.equal(count(other), FILES)
-    await link.ask({ command: 'move', torrent, folder: files })
+    await link.request({ command: 'move', torrent, folder: files })
     assert.equal(count(files), FILES)
 
     await pauseMidway()
@@ -80,9 +80,9 @@ test('a second move during the first leaves all files in the second directory', 
   const [first, second] = [join(other, 'first'), join(other, 'second')]
   mkdirSync(first)
   const copying = copyStarted(first)
-  const moved = link.ask({ command: 'move', torrent, folder: first })
+  const moved = link.request({ command: 'move', torrent, folder: first })
   await copying
-  await link.ask({ command: 'move', torrent, folder: second })
+  await link.request({ command: 'move', torrent, folder: second })
   await moved
   assert.equal(count(second), FILES)
 })

@@ -84,49 +84,49 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'agent',
     type: OPTIONAL_NAME,
     default: null,
-    sentence: 'Display name of the agent, sent to peers and to the HTTP trackers of --tracker.',
+    description: 'Display name of the agent, sent to peers and to the HTTP trackers of --tracker.',
   },
   dataDir: {
     flag: 'data-dir',
     group: 'agent',
     type: FOLDER,
     default: './skep-data/agent',
-    sentence: 'Directory for the torrent list, resume data and control token.',
+    description: 'Directory for the torrent list, resume data and control token.',
   },
   downloadDir: {
     flag: 'download-dir',
     group: 'agent',
     type: FOLDER,
     default: './downloads',
-    sentence: 'Default directory for downloaded files.',
+    description: 'Default directory for downloaded files.',
   },
   watchDir: {
     flag: 'watch-dir',
     group: 'agent',
     type: OPTIONAL_FOLDER,
     default: null,
-    sentence: 'Directory to watch for .torrent and .magnet files to add.',
+    description: 'Directory to watch for .torrent and .magnet files to add.',
   },
   publishDir: {
     flag: 'publish-dir',
     group: 'agent',
     type: OPTIONAL_FOLDER,
     default: null,
-    sentence: 'Directory whose entries are published and seeded once they stop changing.',
+    description: 'Directory whose entries are published and seeded once they stop changing.',
   },
   shareDirs: {
     flag: 'share-dir',
     group: 'agent',
     type: FOLDERS,
     default: [],
-    sentence: 'Additional directories that publish, move and add --folder may use, besides --download-dir.',
+    description: 'Additional directories that publish, move and add --folder may use, besides --download-dir.',
   },
   recheck: {
     flag: 'recheck',
     group: 'agent',
     type: choice('changed', 'all'),
     default: 'changed',
-    sentence:
+    description:
       'Data to read back and hash before a file is reported complete: pieces not yet hashed in this run, or all.',
   },
   allocation: {
@@ -134,7 +134,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'agent',
     type: choice('sparse', 'full'),
     default: 'sparse',
-    sentence:
+    description:
       'Disk allocation mode. full (Linux) preallocates each file at its first piece, which reduces fragmentation and detects a full disk early.',
   },
   listenHost: {
@@ -142,56 +142,56 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'peers',
     type: ADDRESS,
     default: '::',
-    sentence: 'Listen address for peers; :: means all IPv4 and IPv6 addresses.',
+    description: 'Listen address for peers; :: means all IPv4 and IPv6 addresses.',
   },
   listenPort: {
     flag: 'listen-port',
     group: 'peers',
     type: PORT,
     default: 6881,
-    sentence: 'Port for peers (TCP) and the DHT (UDP). If the default is in use, a free port is chosen.',
+    description: 'Port for peers (TCP) and the DHT (UDP). If the default is in use, a free port is chosen.',
   },
   maxDown: {
     flag: 'max-down',
     group: 'peers',
     type: RATE,
     default: null,
-    sentence: 'Total download limit in bytes per second. A limit set at runtime overrides it.',
+    description: 'Total download limit in bytes per second. A limit set at runtime overrides it.',
   },
   maxUp: {
     flag: 'max-up',
     group: 'peers',
     type: RATE,
     default: null,
-    sentence: 'Total upload limit in bytes per second. A limit set at runtime overrides it.',
+    description: 'Total upload limit in bytes per second. A limit set at runtime overrides it.',
   },
   maxConnections: {
     flag: 'max-connections',
     group: 'peers',
     type: count('number', 10, 20_000),
     default: 1000,
-    sentence: 'Maximum number of peer connections; 10% are reserved for outgoing connections.',
+    description: 'Maximum number of peer connections; 10% are reserved for outgoing connections.',
   },
   maxTorrentConnections: {
     flag: 'max-torrent-connections',
     group: 'peers',
     type: count('number', 2, 20_000),
     default: 200,
-    sentence: 'Maximum number of peer connections per torrent.',
+    description: 'Maximum number of peer connections per torrent.',
   },
   uploadSlots: {
     flag: 'upload-slots',
     group: 'peers',
     type: count('number', 2, 1000),
     default: 8,
-    sentence: 'Number of unchoked peers per torrent, including one optimistic unchoke.',
+    description: 'Number of unchoked peers per torrent, including one optimistic unchoke.',
   },
   encryption: {
     flag: 'encryption',
     group: 'peers',
     type: choice('allow', 'prefer', 'require'),
     default: 'allow',
-    sentence:
+    description:
       'Protocol encryption (MSE): accept it, prefer it, or require it. It does not authenticate peers.',
   },
   trackers: {
@@ -199,14 +199,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'peers',
     type: TRACKERS,
     default: [],
-    sentence: 'Additional trackers for all torrents except private ones.',
+    description: 'Additional trackers for all torrents except private ones.',
   },
   clientKeyFile: {
     flag: 'client-key-file',
     group: 'peers',
     type: OPTIONAL_FILE,
     default: null,
-    sentence:
+    description:
       'Client key (from skep ctl keys add) that signs announces to the trackers of --tracker, add --tracker and private torrents.',
   },
   ca: {
@@ -214,14 +214,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'peers',
     type: OPTIONAL_FILE,
     default: null,
-    sentence: 'Additional CA certificates (PEM) to trust for HTTPS trackers and web seeds.',
+    description: 'Additional CA certificates (PEM) to trust for HTTPS trackers and web seeds.',
   },
   dht: {
     flag: 'dht',
     group: 'peers',
     type: choice('off', 'on', 'fallback'),
     default: 'fallback',
-    sentence:
+    description:
       'DHT mode (BEP 5); fallback uses the DHT only while trackers fail or return no peers. Never used for private torrents.',
   },
   dhtBootstrap: {
@@ -230,21 +230,21 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: HOST_PORTS,
     default: [],
     defaultText: 'public bootstrap nodes',
-    sentence: 'DHT bootstrap nodes.',
+    description: 'DHT bootstrap nodes.',
   },
   dhtReadOnly: {
     flag: 'dht-read-only',
     group: 'peers',
     type: SWITCH,
     default: false,
-    sentence: 'Query the DHT without responding to queries (BEP 43), for unreachable or metered hosts.',
+    description: 'Query the DHT without responding to queries (BEP 43), for unreachable or metered hosts.',
   },
   lsd: {
     flag: 'lsd',
     group: 'peers',
     type: SWITCH,
     default: true,
-    sentence:
+    description:
       'Local Service Discovery (BEP 14), and tracker discovery (skep multicast) for torrents without trackers. Never used for private torrents.',
   },
   controlHost: {
@@ -252,7 +252,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'control',
     type: HOST,
     default: '127.0.0.1',
-    sentence:
+    description:
       'Listen address of the control port. Outside loopback, set --tls-cert, or the token is sent in plaintext.',
   },
   controlPort: {
@@ -260,7 +260,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'control',
     type: PORT,
     default: CONTROL_PORT,
-    sentence:
+    description:
       'TCP port for the web UI, commands, media and /metrics. If the default is in use, a free port is chosen.',
   },
   controlNames: {
@@ -268,7 +268,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'control',
     type: HOST_NAMES,
     default: [],
-    sentence:
+    description:
       'Additional host names that the control port accepts, such as that of a Service or proxy. Its IP addresses, --control-host and localhost are always accepted.',
   },
   tlsCert: {
@@ -276,7 +276,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'control',
     type: OPTIONAL_FILE,
     default: null,
-    sentence:
+    description:
       'TLS certificate (PEM) of the control port, reloaded when it changes. Remote clients must then use https:// and wss://.',
   },
   tlsKey: {
@@ -284,14 +284,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'control',
     type: OPTIONAL_FILE,
     default: null,
-    sentence: 'Private key (PEM) for --tls-cert.',
+    description: 'Private key (PEM) for --tls-cert.',
   },
   relays: {
     flag: 'relay',
     group: 'control',
     type: RELAYS,
     default: [],
-    sentence:
+    description:
       'Tracker cluster that relays connections from paired devices (experimental): its HTTP URL or a personal announce URL. List several replicas for failover.',
   },
   pushServices: {
@@ -299,42 +299,42 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'control',
     type: ORIGINS,
     default: [],
-    sentence: 'Web Push services that may be on a private network. Other private addresses are rejected.',
+    description: 'Web Push services that may be on a private network. Other private addresses are rejected.',
   },
   pushContact: {
     flag: 'push-contact',
     group: 'control',
     type: CONTACT,
     default: 'mailto:agent@skep.invalid',
-    sentence: 'Contact address sent to Web Push services. Some services require a real one.',
+    description: 'Contact address sent to Web Push services. Some services require a real one.',
   },
   healthHost: {
     flag: 'health-host',
     group: 'control',
     type: HOST,
     default: '127.0.0.1',
-    sentence: 'Listen address of --health-port.',
+    description: 'Listen address of --health-port.',
   },
   healthPort: {
     flag: 'health-port',
     group: 'control',
     type: optionalCount('port', 1, 65_535),
     default: null,
-    sentence: 'Separate TCP port that serves only /livez, /readyz and /metrics.',
+    description: 'Separate TCP port that serves only /livez, /readyz and /metrics.',
   },
   logLevel: {
     flag: 'log-level',
     group: 'control',
     type: choice('trace', 'debug', 'info', 'warn', 'error', 'fatal'),
     default: 'info',
-    sentence: 'Minimum log level. No level logs individual peers or requests.',
+    description: 'Minimum log level. No level logs individual peers or requests.',
   },
   logFormat: {
     flag: 'log-format',
     group: 'control',
     type: choice('auto', 'json', 'pretty'),
     default: 'auto',
-    sentence: 'Log format; auto means pretty on a terminal and json otherwise.',
+    description: 'Log format; auto means pretty on a terminal and json otherwise.',
   },
 }
 
@@ -366,7 +366,7 @@ export const TABLE: OptionTable<AgentConfig> = {
   section: 'agent',
   programs: 'skep agent',
   derive: (config) => config,
-  fault: ({ tlsCert, tlsKey }) =>
+  validate: ({ tlsCert, tlsKey }) =>
     (tlsCert === null) === (tlsKey === null) ? null : '--tls-cert and --tls-key must be set together',
 }
 

@@ -12,11 +12,11 @@ import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
 
 describe('links', CONCURRENT, () => {
   test('overwrite leaves a file that has a second hard link', async (t) => {
-    const [mine, torrent] = [randomBytes(100_000), film()]
-    const f = await Fixture.start(t, { 'film.mkv': mine })
+    const [userData, torrent] = [randomBytes(100_000), film()]
+    const f = await Fixture.start(t, { 'film.mkv': userData })
     fs.linkSync(f.path('film.mkv'), join(f.outside, 'library.mkv'))
     await f.download(torrent, { overwrite: true })
-    f.assertFiles({ 'film.mkv': mine, 'film (2).mkv': torrent.data })
+    f.assertFiles({ 'film.mkv': userData, 'film (2).mkv': torrent.data })
   })
 
   for (const adopted of [false, true])
@@ -45,7 +45,7 @@ describe('links', CONCURRENT, () => {
       f.symlink(f.outside, 'sub')
       await f.run('resume', torrent)
       f.seeder.offer(torrent)
-      await f.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers: [f.seeder.address] })
+      await f.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers: [f.seeder.address] })
       const { problem } = await f.until(torrent, (row) => row.problem !== null || row.state === 'seeding')
       assert.deepEqual(fs.readdirSync(f.outside), [])
       assert.match(problem!, /allowed director/)
@@ -90,54 +90,54 @@ describe('files that share a piece', CONCURRENT, () => {
   test('an edit after a crash is kept although a deleted neighbor hides it', async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
     await f.download(torrent)
-    const ledger = join(f.home, 'data/torrents', `${torrent.infoHash}.files`)
+    const ledger = join(f.baseDir, 'data/torrents', `${torrent.infoHash}.files`)
     const beforeShutdown = fs.readFileSync(ledger)
     await f.stop()
     fs.writeFileSync(ledger, beforeShutdown)
-    const mine = { 'Film/film.mkv': edited(torrent.files[0]!.data, 39_000) }
-    f.write(mine)
+    const userData = { 'Film/film.mkv': edited(torrent.files[0]!.data, 39_000) }
+    f.write(userData)
     fs.rmSync(f.path('Film/z.nfo'))
     await f.restart()
     await f.removeData(torrent)
-    f.assertFiles(mine)
+    f.assertFiles(userData)
   })
 
   test("after a crash, a user's file in a shared piece does not disown its neighbor", async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
     await f.add(torrent)
-    const base = join(f.home, 'data/torrents', torrent.infoHash)
+    const base = join(f.baseDir, 'data/torrents', torrent.infoHash)
     const resume = fs.readFileSync(`${base}.resume`)
     await f.fetch(torrent)
     const ledger = fs.readFileSync(`${base}.files`)
     await f.stop()
     fs.writeFileSync(`${base}.resume`, resume)
     fs.writeFileSync(`${base}.files`, ledger)
-    const mine = { 'Film/z.nfo': randomBytes(700) }
+    const userData = { 'Film/z.nfo': randomBytes(700) }
     fs.rmSync(f.path('Film/z.nfo'))
-    f.write(mine)
+    f.write(userData)
     await f.restart()
     await f.removeData(torrent)
-    f.assertFiles(mine)
+    f.assertFiles(userData)
   })
 
   test('remove keeps an adopted file that differs only in a shared piece, also with adopted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
-    const mine = { ...filesOf(torrent), 'Film/film.mkv': edited(torrent.files[0]!.data, 39_000) }
-    f.write(mine)
+    const userData = { ...filesOf(torrent), 'Film/film.mkv': edited(torrent.files[0]!.data, 39_000) }
+    f.write(userData)
     await f.add(torrent)
     await f.removeData(torrent, { adopted: true })
-    f.assertFiles(mine)
+    f.assertFiles(userData)
   })
 
   test('an edited neighbor does not keep remove from deleting a file with new permissions', async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
     await f.download(torrent)
     await f.run('pause', torrent)
-    const mine = { 'Film/z.nfo': edited(torrent.files[1]!.data) }
-    f.write(mine)
+    const userData = { 'Film/z.nfo': edited(torrent.files[1]!.data) }
+    f.write(userData)
     fs.chmodSync(f.path('Film/film.mkv'), 0o640)
     await f.removeData(torrent)
-    f.assertFiles(mine)
+    f.assertFiles(userData)
   })
 
   test('a published torrent names the edited file, not its neighbor', async (t) => {
@@ -189,7 +189,7 @@ describe('sharing and adoption', CONCURRENT, () => {
     // While it is paused, the torrent is as far from its first start as it is in the startup queue.
     await f.run('pause', published)
     await f.stop()
-    fs.rmSync(join(f.home, 'data/torrents', `${published.infoHash}.files`))
+    fs.rmSync(join(f.baseDir, 'data/torrents', `${published.infoHash}.files`))
     await f.restart()
     await f.removeData(torrent)
     f.assertFiles({ 'album/one.flac': torrent.files[0]!.data })
@@ -233,13 +233,13 @@ describe('sharing and adoption', CONCURRENT, () => {
     await f.download(torrent)
     await f.run('pause', torrent)
     fs.rmSync(f.path('film.mkv'))
-    const [state, crashed] = [join(f.home, 'data/torrents'), join(f.home, 'crashed')]
+    const [state, crashed] = [join(f.baseDir, 'data/torrents'), join(f.baseDir, 'crashed')]
     // The check has begun but cannot end, because it waits for the other end of this FIFO.
     const resume = join(state, `${torrent.infoHash}.resume`)
     fs.cpSync(state, crashed, { recursive: true })
     fs.rmSync(resume)
     execFileSync('mkfifo', [resume])
-    await f.link.ask({ command: 'verify', torrents: [torrent.infoHash] })
+    await f.link.request({ command: 'verify', torrents: [torrent.infoHash] })
     fs.cpSync(join(state, `${torrent.infoHash}.json`), join(crashed, `${torrent.infoHash}.json`))
     await fs.promises.writeFile(resume, '')
     await f.checked(torrent)
@@ -273,14 +273,14 @@ describe('sharing and adoption', CONCURRENT, () => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     await f.stop()
-    const record = join(f.home, 'data/torrents', `${torrent.infoHash}.json`)
+    const record = join(f.baseDir, 'data/torrents', `${torrent.infoHash}.json`)
     fs.writeFileSync(
       record,
       JSON.stringify({ ...JSON.parse(fs.readFileSync(record, 'utf8')), removing: true }),
     )
     fs.rmSync(f.path('album/one.flac'))
     await f.restart()
-    assert.deepEqual((await f.link.ask({ command: 'list' })).torrents, [])
+    assert.deepEqual((await f.link.request({ command: 'list' })).torrents, [])
     await f.stop()
     f.assertFiles({})
   })
@@ -288,10 +288,10 @@ describe('sharing and adoption', CONCURRENT, () => {
   test('a file that is selected while the torrent is being checked is downloaded', async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     const select = (priority: 'skip' | 'normal'): Promise<unknown> =>
-      f.link.ask({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file: 0, priority }] })
+      f.link.request({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file: 0, priority }] })
     await f.add(torrent, { start: 'paused' })
     await select('skip')
-    await f.link.ask({ command: 'resume', torrents: [torrent.infoHash] })
+    await f.link.request({ command: 'resume', torrents: [torrent.infoHash] })
     await select('normal')
     assert.equal((await f.checked(torrent)).state, 'downloading')
   })
@@ -308,12 +308,12 @@ describe('sharing and adoption', CONCURRENT, () => {
 describe('upgrading from 0.4.0', CONCURRENT, () => {
   test("a user's file without any of the torrent's pieces is not deleted", async (t) => {
     const [f, torrent] = [await Fixture.create(t), film()]
-    const mine = { 'film.mkv': randomBytes(30_001) }
-    f.write(mine)
+    const userData = { 'film.mkv': randomBytes(30_001) }
+    f.write(userData)
     f.writeOldState(torrent, { pieces: 0 })
     await f.restart()
     await f.removeData(torrent)
-    f.assertFiles(mine)
+    f.assertFiles(userData)
   })
 
   test("another client's partial download is resumed in place", async (t) => {
@@ -327,11 +327,11 @@ describe('upgrading from 0.4.0', CONCURRENT, () => {
 
   test('a file that is too long does not count as complete', async (t) => {
     const [f, torrent] = [await Fixture.create(t), film()]
-    const mine = Buffer.concat([torrent.data, randomBytes(60_000)])
-    f.write({ 'film.mkv': mine })
+    const userData = Buffer.concat([torrent.data, randomBytes(60_000)])
+    f.write({ 'film.mkv': userData })
     f.writeOldState(torrent, { fields: { addedAt: Date.now() + 60_000 } })
     await f.restart()
     await f.assertComplete(torrent)
-    f.assertFile('film.mkv', mine)
+    f.assertFile('film.mkv', userData)
   })
 })

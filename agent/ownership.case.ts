@@ -10,7 +10,7 @@ import type { TestContext } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { Removed, TorrentRow } from '@skep/wire/agent/control.ts'
-import type { AgentRequest, Link } from './commands/connection.ts'
+import type { AgentRequest, AgentClient } from './commands/connection.ts'
 import { watch } from './commands/watch.ts'
 import type { AgentConfig } from './options.ts'
 import { PIECE_BYTES, Seeder, type TestTorrent, testTorrent } from './seeder.case.ts'
@@ -53,14 +53,14 @@ type Options<C> = Partial<Omit<Extract<AgentRequest, { command: C }>, 'command'>
 
 /** Relative paths are relative to the download directory. */
 export class Fixture {
-  readonly home = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'skep-ownership-')))
+  readonly baseDir = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'skep-ownership-')))
   /** A directory that the agent may not use. */
-  readonly outside = join(this.home, 'outside')
+  readonly outside = join(this.baseDir, 'outside')
   /** An allowed directory, on another file system if there is one. */
-  readonly shared = fs.mkdtempSync(join(TWO_FILE_SYSTEMS.skip ? this.home : SHM, 'skep-ownership-'))
-  readonly downloads = join(this.home, 'files')
+  readonly shared = fs.mkdtempSync(join(TWO_FILE_SYSTEMS.skip ? this.baseDir : SHM, 'skep-ownership-'))
+  readonly downloads = join(this.baseDir, 'files')
   seeder!: Seeder
-  link!: Link
+  link!: AgentClient
   stop = async (): Promise<void> => {}
 
   /** Creates the directories and the seeder. The agent is not started. */
@@ -71,7 +71,7 @@ export class Fixture {
     t.after(async () => {
       await f.stop()
       f.seeder.close()
-      for (const path of [f.shared, f.home]) fs.rmSync(path, { recursive: true })
+      for (const path of [f.shared, f.baseDir]) fs.rmSync(path, { recursive: true })
     })
     return f
   }
@@ -86,7 +86,7 @@ export class Fixture {
 
   async restart(config: Partial<AgentConfig> = {}): Promise<void> {
     await this.stop()
-    const { link, stop } = await agent(this.home, { shareDirs: [this.shared], ...config })
+    const { link, stop } = await agent(this.baseDir, { shareDirs: [this.shared], ...config })
     this.link = link
     this.stop = stop
   }
@@ -132,7 +132,7 @@ export class Fixture {
   /** Asserts that the torrent's data is where the agent reports it. Returns the paths below its folder. */
   async assertComplete(torrent: TestTorrent): Promise<string[]> {
     const { folder } = await this.until(torrent, 'seeding')
-    const { files } = await this.link.ask({ command: 'show', torrent: torrent.infoHash, parts: ['files'] })
+    const { files } = await this.link.request({ command: 'show', torrent: torrent.infoHash, parts: ['files'] })
     const paths = files!.map(({ savedAs }, i) => savedAs ?? torrent.files[i]!.path)
     for (const [i, path] of paths.entries()) this.assertFile(join(folder, path), torrent.files[i]!.data)
     return paths
@@ -144,7 +144,7 @@ export class Fixture {
     wanted: TorrentRow['state'] | ((row: TorrentRow) => boolean),
   ): Promise<TorrentRow> {
     const reached = typeof wanted === 'string' ? (row: TorrentRow) => row.state === wanted : wanted
-    let row = (await this.link.ask({ command: 'list' })).torrents.find((one) => one.infoHash === infoHash)
+    let row = (await this.link.request({ command: 'list' })).torrents.find((one) => one.infoHash === infoHash)
     if (row === undefined || !reached(row))
       await watch(this.link, AbortSignal.timeout(WAIT_MS), ({ torrents }) => {
         row = torrents.find((one) => one.infoHash === infoHash)
@@ -161,7 +161,7 @@ export class Fixture {
 
   async add(torrent: TestTorrent, options: Options<'add'> = {}): Promise<TorrentRow> {
     const source = { kind: 'torrent', torrent: torrent.bytes.toString('base64') } as const
-    await this.link.ask({ command: 'add', source, ...options })
+    await this.link.request({ command: 'add', source, ...options })
     return this.checked(torrent)
   }
 
@@ -170,7 +170,7 @@ export class Fixture {
     const size = torrent.data.length
     const missingBytes = (Math.ceil(size / PIECE_BYTES) - pieces) * PIECE_BYTES
     this.seeder.offer(torrent, pieces)
-    await this.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers: [this.seeder.address] })
+    await this.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers: [this.seeder.address] })
     await this.until(
       torrent,
       missingBytes <= 0 ? 'seeding' : (row) => (1 - row.progress) * size < missingBytes + 1,
@@ -184,26 +184,26 @@ export class Fixture {
 
   async publish(path: string): Promise<Ref> {
     const options = { version: 'v1', pieceLengthBytes: PIECE_BYTES } as const
-    const published = await this.link.ask({ command: 'publish', path: this.path(path), ...options })
+    const published = await this.link.request({ command: 'publish', path: this.path(path), ...options })
     return this.until(published, 'seeding')
   }
 
   async run(command: 'pause' | 'resume' | 'verify', torrent: Ref): Promise<TorrentRow> {
-    await this.link.ask({ command, torrents: [torrent.infoHash] })
+    await this.link.request({ command, torrents: [torrent.infoHash] })
     return this.checked(torrent)
   }
 
   async move({ infoHash }: Ref, folder: string): Promise<void> {
-    await this.link.ask({ command: 'move', torrent: infoHash, folder: this.path(folder) })
+    await this.link.request({ command: 'move', torrent: infoHash, folder: this.path(folder) })
   }
 
   async rename({ infoHash }: Ref, file: number, name: string): Promise<void> {
-    await this.link.ask({ command: 'rename', torrent: infoHash, file, name })
+    await this.link.request({ command: 'rename', torrent: infoHash, file, name })
   }
 
   /** Runs `remove --data`. */
   removeData({ infoHash }: Ref, options: Options<'remove'> = {}): Promise<Removed> {
-    return this.link.ask({ command: 'remove', torrents: [infoHash], data: true, ...options })
+    return this.link.request({ command: 'remove', torrents: [infoHash], data: true, ...options })
   }
 
   /**
@@ -215,7 +215,7 @@ export class Fixture {
     { paths = torrent.files.map(({ path }) => path), pieces = Number.POSITIVE_INFINITY, fields = {} } = {},
   ): void {
     const { infoHash, name, data } = torrent
-    const base = join(this.home, 'data/torrents', infoHash)
+    const base = join(this.baseDir, 'data/torrents', infoHash)
     const have = Buffer.alloc(Math.ceil(data.length / PIECE_BYTES / 8))
     for (let i = 0; i < Math.min(pieces, data.length / PIECE_BYTES); i++) have[i >> 3]! |= 0x80 >> (i & 7)
     const marks = Buffer.alloc((paths.length + 1) * 32)

@@ -111,12 +111,12 @@ describe('add', CONCURRENT, () => {
     f.assertFiles({ 'album/notes': USER })
   })
 
-  for (const [what, path] of [
+  for (const [title, path] of [
     ['a file where the top directory belongs', 'album'],
     ['a file where a subdirectory belongs', 'album/cd2'],
     ['a directory where a file belongs', 'album/one.flac/notes'],
   ] as const)
-    test(`${what} stays, and the download finishes`, async (t) => {
+    test(`${title} stays, and the download finishes`, async (t) => {
       const [f, torrent] = [await Fixture.start(t, { [path]: USER }), album()]
       await f.download(torrent)
       await f.assertComplete(torrent)
@@ -138,7 +138,7 @@ describe('add', CONCURRENT, () => {
   test('a file with the name of a skipped file stays when that file is selected later', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     const select = (priority: 'skip' | 'normal') =>
-      f.link.ask({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file: 1, priority }] })
+      f.link.request({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file: 1, priority }] })
     await f.add(torrent, { start: 'paused' })
     await select('skip')
     await f.run('resume', torrent)
@@ -155,9 +155,9 @@ describe('add', CONCURRENT, () => {
   test('a magnet link does not overwrite a file with the name in its metadata', async (t) => {
     const [f, other] = [await Fixture.start(t, { 'film.mkv': USER }), await Fixture.start(t, filesOf(film()))]
     const torrent = await other.publish('film.mkv')
-    const { listenPort } = (await other.link.ask({ command: 'list' })).agent
+    const { listenPort } = (await other.link.request({ command: 'list' })).agent
     const magnet = `magnet:?xt=urn:btih:${torrent.infoHash}&x.pe=127.0.0.1:${listenPort}`
-    await f.link.ask({ command: 'add', source: { kind: 'magnet', magnet } })
+    await f.link.request({ command: 'add', source: { kind: 'magnet', magnet } })
     await f.until(torrent, 'seeding')
     f.assertFiles({ 'film.mkv': USER, 'film (2).mkv': fs.readFileSync(other.path('film.mkv')) })
   })
@@ -183,8 +183,8 @@ describe("another client's partial download", CONCURRENT, () => {
     'with zeros': (data) => Buffer.from(data).fill(0, PIECE_BYTES, 2 * PIECE_BYTES),
     'that is too short': (data) => data.subarray(0, 2 * PIECE_BYTES),
   }
-  for (const [what, partial] of Object.entries(PARTIAL))
-    test(`a file ${what} is completed in place and stays on remove`, async (t) => {
+  for (const [title, partial] of Object.entries(PARTIAL))
+    test(`a file ${title} is completed in place and stays on remove`, async (t) => {
       const torrent = film()
       const f = await Fixture.start(t, { 'film.mkv': partial(torrent.data) })
       await f.download(torrent)
@@ -210,8 +210,8 @@ describe("another client's partial download", CONCURRENT, () => {
     await f.download(torrent)
     f.assertFiles({ 'film.mkv': edited(torrent.data), 'film (2).mkv': torrent.data })
     assert.equal(f.seeder.sentBytes(torrent), PIECE_BYTES)
-    const { log } = await f.link.ask({ command: 'show', torrent: torrent.infoHash, parts: ['log'] })
-    assert.ok(log!.some(({ what, about }) => what === 'conflict' && about.includes('film')))
+    const { log } = await f.link.request({ command: 'show', torrent: torrent.infoHash, parts: ['log'] })
+    assert.ok(log!.some(({ kind: title, detail }) => title === 'conflict' && detail.includes('film')))
   })
 
   test('a file with a second hard link is not written', async (t) => {
@@ -239,7 +239,7 @@ describe('remove with data', CONCURRENT, () => {
     const [f, torrent] = [await Fixture.start(t), testTorrent('album', { a: USER, empty: Buffer.alloc(0) })]
     await f.add(torrent)
     await f.stop()
-    const ledger = join(f.home, `data/torrents/${torrent.infoHash}.files`)
+    const ledger = join(f.baseDir, `data/torrents/${torrent.infoHash}.files`)
     const stored = fs.readFileSync(ledger, 'utf8')
     assert.match(stored, /"created"/)
     fs.writeFileSync(ledger, stored.replaceAll('"created"', '"none"'))
@@ -284,11 +284,11 @@ describe('remove with data', CONCURRENT, () => {
       assert.deepEqual([removed.deleted, removed.keptCount], [0, 1])
     })
 
-  for (const how of ['added', 'published'])
-    test(`keeps files that were ${how}, unless adopted files are included`, async (t) => {
+  for (const origin of ['added', 'published'])
+    test(`keeps files that were ${origin}, unless adopted files are included`, async (t) => {
       const torrent = album()
       const f = await Fixture.start(t, filesOf(torrent))
-      const seed = () => (how === 'added' ? f.add(torrent) : f.publish('album'))
+      const seed = () => (origin === 'added' ? f.add(torrent) : f.publish('album'))
       const removed = await f.removeData(await seed())
       f.assertFiles(filesOf(torrent))
       assertKept(removed, { 'one.flac': 'adopted', 'two.flac': 'adopted' })
@@ -299,7 +299,7 @@ describe('remove with data', CONCURRENT, () => {
   test('keeps a download that was removed without data and added again', async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     await f.download(torrent)
-    await f.link.ask({ command: 'remove', torrents: [torrent.infoHash] })
+    await f.link.request({ command: 'remove', torrents: [torrent.infoHash] })
     await f.add(torrent)
     await f.removeData(torrent)
     f.assertFiles(filesOf(torrent))
@@ -329,7 +329,7 @@ describe('remove with data', CONCURRENT, () => {
 
   test('is rejected for a torrent from the publish directory, as are move and rename', async (t) => {
     const f = await Fixture.create(t)
-    const publishDir = join(f.home, 'public')
+    const publishDir = join(f.baseDir, 'public')
     const torrent = film()
     f.write(filesOf(torrent, publishDir))
     const origin = { path: join(publishDir, 'film.mkv'), look: '' }
@@ -347,8 +347,8 @@ describe('remove with data', CONCURRENT, () => {
 })
 
 describe('a download that the user changes', CONCURRENT, () => {
-  for (const [how, change] of Object.entries(CHANGES)) {
-    test(`${how} is kept by remove`, async (t) => {
+  for (const [origin, change] of Object.entries(CHANGES)) {
+    test(`${origin} is kept by remove`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), film()]
       await f.download(torrent)
       const data = change(f.path('film.mkv'), torrent.data)
@@ -357,7 +357,7 @@ describe('a download that the user changes', CONCURRENT, () => {
       assert.equal(removed.keptCount, 1)
     })
 
-    test(`${how} while the agent is stopped continues on a copy`, async (t) => {
+    test(`${origin} while the agent is stopped continues on a copy`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), film()]
       await f.download(torrent)
       await f.stop()
@@ -370,7 +370,7 @@ describe('a download that the user changes', CONCURRENT, () => {
       f.assertFiles({ 'film.mkv': data })
     })
 
-    test(`${how} while it is incomplete and paused is not written again`, async (t) => {
+    test(`${origin} while it is incomplete and paused is not written again`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), film()]
       await f.add(torrent)
       await f.fetch(torrent, 1)
@@ -414,7 +414,7 @@ describe('a download that the user changes', CONCURRENT, () => {
       await f.download(torrent)
       await f.run('pause', torrent)
       f.write({ 'film.mkv': edited(torrent.data) })
-      await f.link.ask({ command: 'verify', torrents: [torrent.infoHash], ...(overwrite && { overwrite }) })
+      await f.link.request({ command: 'verify', torrents: [torrent.infoHash], ...(overwrite && { overwrite }) })
       await f.run('resume', torrent)
       await f.fetch(torrent)
       f.assertFiles(
@@ -445,8 +445,8 @@ describe('a download that the user changes', CONCURRENT, () => {
 })
 
 describe('a published file', CONCURRENT, () => {
-  for (const [how, change] of Object.entries(CHANGES))
-    test(`${how} is not restored by a peer, and the torrent reports the change`, async (t) => {
+  for (const [origin, change] of Object.entries(CHANGES))
+    test(`${origin} is not restored by a peer, and the torrent reports the change`, async (t) => {
       const original = film()
       const f = await Fixture.start(t, filesOf(original))
       const torrent = { ...original, infoHash: (await f.publish('film.mkv')).infoHash }
@@ -456,12 +456,12 @@ describe('a published file', CONCURRENT, () => {
       await f.checked(torrent)
       f.seeder.offer(torrent)
       const peers = [f.seeder.address]
-      await f.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers }).catch(ignore)
+      await f.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers }).catch(ignore)
       const { state, problem } = await f.until(torrent, (row) => ['failed', 'seeding'].includes(row.state))
       f.assertFiles({ 'film.mkv': data })
       assert.equal(state, 'failed')
       assert.match(problem!, /film\.mkv/)
-      await assert.rejects(f.link.ask({ command: 'verify', torrents: [torrent.infoHash], overwrite: true }))
+      await assert.rejects(f.link.request({ command: 'verify', torrents: [torrent.infoHash], overwrite: true }))
       assert.equal((await f.run('verify', torrent)).state, 'failed')
       f.assertFiles({ 'film.mkv': data })
     })
@@ -557,11 +557,11 @@ describe('move and rename', CONCURRENT, () => {
     await f.assertComplete(torrent)
   })
 
-  for (const [what, target] of [
+  for (const [title, target] of [
     ['directory', 'album'],
     ['file', 'album/one.flac'],
   ] as const)
-    test(`a move to where a symlink points back at the ${what} keeps the only copy`, async (t) => {
+    test(`a move to where a symlink points back at the ${title} keeps the only copy`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), album()]
       await f.download(torrent)
       f.symlink(target, `done/${target}`)
@@ -569,11 +569,11 @@ describe('move and rename', CONCURRENT, () => {
       await f.assertComplete(torrent)
     })
 
-  for (const where of ['the same', 'another']) {
-    const options = where === 'another' ? TWO_FILE_SYSTEMS : {}
-    const target = (f: Fixture): string => (where === 'another' ? f.shared : f.path('done'))
+  for (const fileSystem of ['the same', 'another']) {
+    const options = fileSystem === 'another' ? TWO_FILE_SYSTEMS : {}
+    const target = (f: Fixture): string => (fileSystem === 'another' ? f.shared : f.path('done'))
 
-    test(`a move on ${where} file system keeps who owns each file`, options, async (t) => {
+    test(`a move on ${fileSystem} file system keeps who owns each file`, options, async (t) => {
       const torrent = album()
       const adopted = { 'album/one.flac': torrent.files[0]!.data }
       const f = await Fixture.start(t, { ...adopted, 'album/cover.jpg': USER })
@@ -586,7 +586,7 @@ describe('move and rename', CONCURRENT, () => {
       f.assertFiles(adopted, target(f))
     })
 
-    test(`a move on ${where} file system does not overwrite a file of equal size`, options, async (t) => {
+    test(`a move on ${fileSystem} file system does not overwrite a file of equal size`, options, async (t) => {
       const [f, torrent] = [await Fixture.start(t), film()]
       await f.download(torrent)
       const path = join(target(f), 'film.mkv')
@@ -603,7 +603,7 @@ describe('move and rename', CONCURRENT, () => {
     await f.download(torrent)
     await f.stop()
     // The state after a crash just before the first file moves.
-    const path = join(f.home, `data/torrents/${torrent.infoHash}.json`)
+    const path = join(f.baseDir, `data/torrents/${torrent.infoHash}.json`)
     const moving = { folder: f.path('done'), from: [f.downloads] }
     fs.writeFileSync(path, JSON.stringify({ ...JSON.parse(fs.readFileSync(path, 'utf8')), ...moving }))
     f.write({ 'done/album': USER })
@@ -721,12 +721,12 @@ describe('state written by version 0.4.0', CONCURRENT, () => {
       f.assertFiles({})
     })
 
-  for (const [what, fields] of Object.entries({
+  for (const [title, fields] of Object.entries({
     published: { whole: true, downloadedBytes: 0 },
     'found on disk': { downloadedBytes: 0 },
     'found on disk but for one piece': { downloadedBytes: PIECE_BYTES },
   }))
-    test(`files that were ${what} are kept by remove`, async (t) => {
+    test(`files that were ${title} are kept by remove`, async (t) => {
       const [f, torrent] = [await Fixture.create(t), album()]
       f.write(filesOf(torrent))
       f.writeOldState(torrent, { fields })

@@ -7,7 +7,7 @@ import type { TestContext } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
 import { keysOf } from '@skep/cli/options/options.ts'
 import type { Listed, TorrentRow } from '@skep/wire/agent/control.ts'
-import { Link } from './commands/connection.ts'
+import { AgentClient } from './commands/connection.ts'
 import { watch } from './commands/watch.ts'
 import { openAgent } from './startup/agent.ts'
 import { type AgentConfig, TABLE } from './options.ts'
@@ -28,9 +28,9 @@ export async function folder(t: TestContext): Promise<string> {
   return path
 }
 
-export async function agent(home: string, more: Partial<AgentConfig> = {}) {
-  const dataDir = more.dataDir ?? join(home, 'data')
-  const downloadDir = join(home, 'files')
+export async function agent(baseDir: string, more: Partial<AgentConfig> = {}) {
+  const dataDir = more.dataDir ?? join(baseDir, 'data')
+  const downloadDir = join(baseDir, 'files')
   const opened = await openAgent({
     config: {
       ...{ ...DEFAULTS, dataDir, downloadDir, listenHost: '127.0.0.1', listenPort: 0, controlPort: 0 },
@@ -42,12 +42,12 @@ export async function agent(home: string, more: Partial<AgentConfig> = {}) {
   })
   running.push(opened.stop)
   const token = (await readFile(join(dataDir, 'control-token'), 'utf8')).trim()
-  const link = await Link.open(opened.control, token)
+  const link = await AgentClient.open(opened.control, token)
   return { ...opened, link, peer: `127.0.0.1:${opened.listenPort}` }
 }
 
 /** Resolves with the first torrent that satisfies the predicate. */
-export async function until(link: Link, predicate: (torrent: TorrentRow) => boolean): Promise<TorrentRow> {
+export async function until(link: AgentClient, predicate: (torrent: TorrentRow) => boolean): Promise<TorrentRow> {
   let found: TorrentRow | undefined
   await watch(link, new AbortController().signal, ({ torrents }: Listed) => {
     found = torrents.find(predicate)

@@ -46,10 +46,10 @@ function run(line: string): Promise<RunResult> {
 
 /** Runs the command lines, one per core at a time. */
 async function runAll(lines: readonly string[]): Promise<RunResult[]> {
-  const left = lines.entries()
+  const remaining = lines.entries()
   const results: RunResult[] = []
   const one = async (): Promise<void> => {
-    for (const [i, line] of left) results[i] = await run(line)
+    for (const [i, line] of remaining) results[i] = await run(line)
   }
   await Promise.all(Array.from({ length: availableParallelism() }, one))
   return results
@@ -122,15 +122,15 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
       /unknown option '--nonsense'; npm run bench -- cluster --help/,
     ],
   ]
-  const wrong: string[] = []
+  const failures: string[] = []
   for (const [i, { line, status, stdout, stderr }] of (await runAll(cases.map(([l]) => l))).entries()) {
     const [, code, pattern] = cases[i]!
     const form = line.startsWith('kubectl') ? /^kubectl skep: \S/ : /^skep: \S/
     const lines = stderr.trimEnd().split('\n')
-    const good = status === code && stdout === '' && lines.every((one) => form.test(one))
-    if (!good || !pattern.test(stderr)) wrong.push(`${line}: ${status} ${stdout}${stderr}`)
+    const passed = status === code && stdout === '' && lines.every((one) => form.test(one))
+    if (!passed || !pattern.test(stderr)) failures.push(`${line}: ${status} ${stdout}${stderr}`)
   }
-  assert.deepEqual(wrong, [])
+  assert.deepEqual(failures, [])
 })
 
 test('help fits in 100 columns and is shown when there are no arguments', async () => {

@@ -22,8 +22,8 @@ const SECRET = ['token', 'key', 'networkKey', 'authorization', 'secret', 'passwo
 
 export function openLogger(options: LogOptions, output: LogOutput = STANDARD_OUTPUT): Logger {
   const pretty = options.format === 'pretty' || (options.format === 'auto' && output.isTTY === true)
-  const colour = pretty && output.isTTY === true && process.env.NO_COLOR === undefined
-  const stream = pretty ? { write: (line: string) => output.write(prettyLine(line, colour)) } : output
+  const color = pretty && output.isTTY === true && process.env.NO_COLOR === undefined
+  const stream = pretty ? { write: (line: string) => output.write(prettyLine(line, color)) } : output
   const log = pino(
     {
       level: options.level,
@@ -36,11 +36,11 @@ export function openLogger(options: LogOptions, output: LogOutput = STANDARD_OUT
     stream,
   )
   if (output === STANDARD_OUTPUT)
-    STANDARD_OUTPUT.again = (lines, why) => log.warn({ lines, why }, 'log lines were dropped')
+    STANDARD_OUTPUT.onRecovered = (lines, reason) => log.warn({ lines, reason }, 'log lines were dropped')
   return log
 }
 
-const COLOURS: Readonly<Record<string, number>> = {
+const COLORS: Readonly<Record<string, number>> = {
   trace: 90,
   debug: 90,
   info: 32,
@@ -50,7 +50,7 @@ const COLOURS: Readonly<Record<string, number>> = {
 }
 
 /** Formats a JSON log line for humans: `12:34:56 warn  r0 the disk is full free=0`. */
-function prettyLine(line: string, colour: boolean): string {
+function prettyLine(line: string, color: boolean): string {
   let record: Record<string, unknown>
   try {
     record = JSON.parse(line)
@@ -59,12 +59,12 @@ function prettyLine(line: string, colour: boolean): string {
   }
   const { level, time, name, msg, err, ...rest } = record
   const paint = (code: number, text: string): string =>
-    colour ? `\u001b[${code}m${escaped(text)}\u001b[0m` : escaped(text)
+    color ? `\u001b[${code}m${escaped(text)}\u001b[0m` : escaped(text)
   const fields = Object.entries(rest).map(
     ([key, value]) => `${key}=${typeof value === 'string' ? value : JSON.stringify(value)}`,
   )
   const at = String(time).slice(11, 19)
-  const label = paint(COLOURS[String(level)] ?? 0, String(level).padEnd(5))
+  const label = paint(COLORS[String(level)] ?? 0, String(level).padEnd(5))
   const text = [
     paint(90, at),
     label,

@@ -18,14 +18,14 @@ test('bounds memory while the reader is stalled, and reports the number of dropp
   })
   const output = new Output(stream as unknown as NodeJS.WriteStream)
   const reported: number[] = []
-  output.again = (count) => reported.push(count)
+  output.onRecovered = (count) => reported.push(count)
   const line = 'x'.repeat(64 * 1024)
   for (let i = 0; i < 100; i++) output.write(line)
   assert.ok(stream.writableLength <= 1024 * 1024 + 2 * line.length, `${stream.writableLength} bytes are buffered`)
-  const kept = 100 - output.lost
-  while (lines.length < kept || stream.writableLength > 0) {
+  const written = 100 - output.droppedLines
+  while (lines.length < written || stream.writableLength > 0) {
     take()
     await new Promise(setImmediate)
   }
-  assert.deepEqual(reported, [output.lost])
+  assert.deepEqual(reported, [output.droppedLines])
 })

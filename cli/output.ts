@@ -12,9 +12,9 @@ export class Output {
   private unreported = 0
   private reason = ''
   /** Total number of dropped lines. */
-  lost = 0
+  droppedLines = 0
   /** Called when output recovers, with the number of dropped lines and the reason. */
-  again: (lines: number, reason: string) => void = () => {}
+  onRecovered: (lines: number, reason: string) => void = () => {}
 
   constructor(stream: Stream) {
     this.stream = stream
@@ -34,7 +34,7 @@ export class Output {
   }
 
   private drop(reason: string): void {
-    this.lost++
+    this.droppedLines++
     this.unreported++
     this.reason = reason
   }
@@ -43,7 +43,7 @@ export class Output {
     if (this.unreported === 0 || this.stream.writableLength > 0) return
     const lines = this.unreported
     this.unreported = 0
-    this.again(lines, this.reason)
+    this.onRecovered(lines, this.reason)
   }
 }
 

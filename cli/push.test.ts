@@ -10,19 +10,19 @@ import { newPushKeys, type PushOptions, push } from './push.ts'
 import { createCertificateAuthority } from './tls/certificate-authority.ts'
 
 /** Starts a push service whose certificate is trusted for the duration of the test. */
-async function service(t: TestContext, status: number, said = '') {
+async function service(t: TestContext, status: number, responseBody = '') {
   const authority = createCertificateAuthority('push test', 2)
   const before = getCACertificates('default')
   setDefaultCACertificates([...before, authority.pair.cert])
   t.after(() => setDefaultCACertificates(before))
   const started = await startPushService(authority.issue({ names: ['localhost', '127.0.0.1'], days: 1 }))
-  Object.assign(started.answers, { status, said })
+  Object.assign(started.answers, { status, said: responseBody })
   t.after(started.stop)
   return started
 }
 
 const allowed = (): PushOptions => ({
-  ...{ keys: newPushKeys(), contact: 'mailto:admin@skep.example', refusal: () => null },
+  ...{ keys: newPushKeys(), contact: 'mailto:admin@skep.example', checkAddress: () => null },
 })
 
 test('sends a message that the browser can decrypt, with a valid VAPID signature', async (t) => {
@@ -49,17 +49,17 @@ test('sends a message that the browser can decrypt, with a valid VAPID signature
       Buffer.from(signature, 'base64url'),
     ),
   )
-  const said = JSON.parse(Buffer.from(claims, 'base64url').toString())
-  assert.equal(said.aud, `https://127.0.0.1:${port}`)
-  assert.equal(said.sub, options.contact)
+  const responseBody = JSON.parse(Buffer.from(claims, 'base64url').toString())
+  assert.equal(responseBody.aud, `https://127.0.0.1:${port}`)
+  assert.equal(responseBody.sub, options.contact)
 })
 
 test('classifies responses as expired subscription, temporary failure or permanent failure', async (t) => {
   for (const [status, kind] of [
-    [410, 'gone'],
-    [404, 'gone'],
-    [503, 'later'],
-    [429, 'later'],
+    [410, 'expired'],
+    [404, 'expired'],
+    [503, 'retry'],
+    [429, 'retry'],
     [403, 'failed'],
     [302, 'failed'],
   ] as const) {
@@ -73,7 +73,7 @@ test('classifies responses as expired subscription, temporary failure or permane
 
 test('rejects forbidden addresses, names that resolve to them, and plain HTTP', async (t) => {
   const { heard, place } = await service(t, 201)
-  const options = { ...allowed(), refusal: () => 'is a private address' }
+  const options = { ...allowed(), checkAddress: () => 'is a private address' }
   for (const [host, reason] of [
     ['127.0.0.1', /^127\.0\.0\.1 is a private address$/],
     // This is detected only after DNS resolution.

@@ -22,22 +22,22 @@ export type PushOptions = {
   /** A `mailto:` or `https:` contact for the push service's operator. */
   readonly contact: string
   /** Returns null if the address may be dialed, or else the reason, phrased to follow the address. */
-  readonly refusal: (address: string, host: string, port: number) => string | null
+  readonly checkAddress: (address: string, host: string, port: number) => string | null
 }
 
 /** `gone`: the subscription has ended. `later`: a temporary failure that can be retried. */
 export type PushResult =
   | { readonly kind: 'sent' }
-  | { readonly kind: 'gone' }
+  | { readonly kind: 'expired' }
   | { readonly kind: 'failed'; readonly reason: string }
-  | { readonly kind: 'later'; readonly reason: string }
+  | { readonly kind: 'retry'; readonly reason: string }
 
 const TIMEOUT_MS = 15_000
 /** Time for which the push service keeps a message for an offline device, in seconds. */
 const TTL_SECONDS = 2 * 24 * 3600
 /** Maximum number of bytes read from an error response. */
 const MAX_RESPONSE_BYTES = 300
-const GONE = [404, 410]
+const EXPIRED_STATUSES = [404, 410]
 
 /** The host name resolves only to forbidden addresses. */
 class ForbiddenAddressError extends Error {}
@@ -52,14 +52,14 @@ export async function push(
   subscription: PushSubscriptionInfo,
   text: string,
   topic: string,
-  { keys, contact, refusal }: PushOptions,
+  { keys, contact, checkAddress }: PushOptions,
 ): Promise<PushResult> {
   const url = URL.parse(subscription.endpoint)
   if (url?.protocol !== 'https:') return failed('the URL of a push service must start with https://')
   const host = url.hostname.replace(/^\[(.*)\]$/, '$1')
   const port = Number(url.port || 443)
-  const refused = isIP(host) === 0 ? null : refusal(host, host, port)
-  if (refused !== null) return failed(`${host} ${refused}`)
+  const rejection = isIP(host) === 0 ? null : checkAddress(host, host, port)
+  if (rejection !== null) return failed(`${host} ${rejection}`)
   try {
     const { headers, body } = generateRequestDetails(subscription, text, {
       ...{ TTL: TTL_SECONDS, urgency: 'normal', topic },
@@ -67,17 +67,17 @@ export async function push(
     })
     const checkedLookup: LookupFunction = (name, options, done) =>
       lookup(name, { ...options, all: true }, (error, found) => {
-        const good = (found ?? []).filter(({ address }) => refusal(address, host, port) === null)
-        const [first] = good
+        const allowed = (found ?? []).filter(({ address }) => checkAddress(address, host, port) === null)
+        const [first] = allowed
         if (error !== null) done(error, '')
         else if (first === undefined)
           done(
             new ForbiddenAddressError(
-              `${name} resolves to ${found[0]?.address}, which ${refusal(found[0]!.address, host, port)}`,
+              `${name} resolves to ${found[0]?.address}, which ${checkAddress(found[0]!.address, host, port)}`,
             ),
             '',
           )
-        else if (options.all === true) done(null, good)
+        else if (options.all === true) done(null, allowed)
         else done(null, first.address, first.family)
       })
     return await sendRequest(url, { headers: headers as Record<string, string>, body, lookup: checkedLookup })
@@ -96,7 +96,7 @@ type PushRequest = {
 
 function sendRequest(url: URL, { headers, body, lookup }: PushRequest): Promise<PushResult> {
   return new Promise((resolve) => {
-    const later = (reason: string): void => resolve({ kind: 'later', reason })
+    const retryLater = (reason: string): void => resolve({ kind: 'retry', reason })
     // Do not reuse connections, which would bypass this request's address check.
     const sent = request(url, {
       method: 'POST',
@@ -108,7 +108,7 @@ function sendRequest(url: URL, { headers, body, lookup }: PushRequest): Promise<
     sent.on('error', (error) => {
       const timedOut = error.name === 'AbortError' || error.name === 'TimeoutError'
       if (error instanceof ForbiddenAddressError) resolve(failed(error.message))
-      else later(timedOut ? `no response within ${TIMEOUT_MS / 1000} s` : error.message)
+      else retryLater(timedOut ? `no response within ${TIMEOUT_MS / 1000} s` : error.message)
     })
     sent.on('response', (response) => {
       const status = response.statusCode ?? 0
@@ -122,8 +122,8 @@ function sendRequest(url: URL, { headers, body, lookup }: PushRequest): Promise<
           .trim()
         const reason = `${url.host} responded with HTTP status ${status}${detail === '' ? '' : `: ${detail}`}`
         if (status >= 200 && status < 300) resolve({ kind: 'sent' })
-        else if (GONE.includes(status)) resolve({ kind: 'gone' })
-        else resolve({ kind: status === 429 || status >= 500 ? 'later' : 'failed', reason })
+        else if (EXPIRED_STATUSES.includes(status)) resolve({ kind: 'expired' })
+        else resolve({ kind: status === 429 || status >= 500 ? 'retry' : 'failed', reason })
       }
       response.on('data', (chunk: Buffer) => {
         chunks.push(chunk)

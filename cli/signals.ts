@@ -20,36 +20,36 @@ export type Signals = {
    * Aborts on the first signal. It cancels startup, during which a replica may wait a long time for its
    * peers.
    */
-  readonly opening: AbortSignal
+  readonly startupSignal: AbortSignal
 }
 
 export class ForcedExitError extends Error {}
 
-let caught: Signals | undefined
+let installed: Signals | undefined
 
 /** Installs the signal handlers on the first call. Later calls return the same object. */
 export function catchSignals(): Signals {
-  caught ??= listen()
-  return caught
+  installed ??= listen()
+  return installed
 }
 
 function listen(): Signals {
   const first = Promise.withResolvers<string>()
   const second = Promise.withResolvers<never>()
   second.promise.catch(() => {})
-  const opening = new AbortController()
+  const startup = new AbortController()
   let firstMs: number | null = null
   const onSignal = (signal: string): void => {
     const nowMs = performance.now()
     if (firstMs === null) {
       firstMs = nowMs
       first.resolve(signal)
-      opening.abort()
+      startup.abort()
     } else if (forcesExit(signal, nowMs - firstMs, process.stdin.isTTY === true))
       second.reject(new ForcedExitError(`received a second ${signal}; exiting immediately`))
   }
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => onSignal(signal))
   // Also shut down when the parent's IPC channel closes, so that child replicas exit with their parent.
   process.once('disconnect', () => onSignal('the parent process exited'))
-  return { first: first.promise, second: second.promise, opening: opening.signal }
+  return { first: first.promise, second: second.promise, startupSignal: startup.signal }
 }

@@ -2,20 +2,20 @@
 
 /** Returns ` (did you mean x?)` if a known name is close, otherwise an empty string. */
 export function suggestion(name: string, known: readonly string[]): string {
-  const near = nearest(name, known)
-  return near === null ? '' : ` (did you mean ${near}?)`
+  const closest = nearest(name, known)
+  return closest === null ? '' : ` (did you mean ${closest}?)`
 }
 
 /** Returns the known name with the smallest edit distance to `name`, or null if none is close enough. */
 export function nearest(name: string, known: readonly string[]): string | null {
   let best: string | null = null
   let bestEdits = Math.max(2, Math.floor(name.length / 3)) + 1
-  const meant = fold(name)
+  const normalized = fold(name)
   for (const candidate of known) {
     const other = fold(candidate)
     // The length difference is a lower bound on the edit distance.
-    if (Math.abs(meant.length - other.length) >= bestEdits) continue
-    const edits = editDistance(meant, other)
+    if (Math.abs(normalized.length - other.length) >= bestEdits) continue
+    const edits = editDistance(normalized, other)
     if (edits < bestEdits) [best, bestEdits] = [candidate, edits]
   }
   return best

@@ -19,10 +19,10 @@ test('a flag overrides its environment variable, which overrides the default', (
 })
 
 test('--print-config shows the source of each value', () => {
-  const { print } = readConfig(['--print-config', '--metrics-port', '0'], { SKEP_OPERATOR_LEASE: 'x' })
-  assert.match(print ?? '', /--metrics-port.*\nmetrics-port: 0$/m)
-  assert.match(print ?? '', /SKEP_OPERATOR_LEASE.*\nlease: x$/m)
-  assert.match(print ?? '', /default.*\nworkers: 4$/m)
+  const { configText } = readConfig(['--print-config', '--metrics-port', '0'], { SKEP_OPERATOR_LEASE: 'x' })
+  assert.match(configText ?? '', /--metrics-port.*\nmetrics-port: 0$/m)
+  assert.match(configText ?? '', /SKEP_OPERATOR_LEASE.*\nlease: x$/m)
+  assert.match(configText ?? '', /default.*\nworkers: 4$/m)
 })
 
 test('errors name the invalid option or value', () => {

@@ -25,7 +25,7 @@ const name = (limits: string, isValid: (text: string) => boolean): OptionType<st
   placeholder: 'name',
   limits,
   schema: v.pipe(v.string(), v.check(isValid)),
-  show: (value) => value,
+  format: (value) => value,
 })
 const OBJECT_NAME = name('a valid Kubernetes name', (text) => text === '' || DNS_LABEL.test(text))
 
@@ -41,7 +41,7 @@ const TABLE: OptionTable<OperatorConfig> = {
       type: list('name,...', 'namespace names', 0, (text) => DNS_LABEL.test(text), 1000),
       default: [],
       defaultText: 'all namespaces',
-      sentence: 'Namespaces to watch.',
+      description: 'Namespaces to watch.',
     },
     imageRepository: {
       flag: 'image-repository',
@@ -49,35 +49,35 @@ const TABLE: OptionTable<OperatorConfig> = {
       type: name('a repository such as registry.example/skep', (text) => !/\s/.test(text)),
       default: '',
       defaultText: 'none',
-      sentence: "Image repository for TrackerClusters that do not set one. Usually the operator's own.",
+      description: "Image repository for TrackerClusters that do not set one. Usually the operator's own.",
     },
     workers: {
       flag: 'workers',
       group: 'reconcile',
       type: count('number', 1, 64),
       default: 4,
-      sentence: 'Maximum number of concurrent reconciles. A cluster is never reconciled concurrently.',
+      description: 'Maximum number of concurrent reconciles. A cluster is never reconciled concurrently.',
     },
     resyncSeconds: {
       flag: 'resync-seconds',
       group: 'reconcile',
       type: count('seconds', 10, 86_400),
       default: 300,
-      sentence: 'Interval at which every resource is reconciled even if nothing changed.',
+      description: 'Interval at which every resource is reconciled even if nothing changed.',
     },
     leaderElect: {
       flag: 'leader-elect',
       group: 'election',
       type: SWITCH,
       default: true,
-      sentence: 'Use leader election, so that only one of several operator pods is active.',
+      description: 'Use leader election, so that only one of several operator pods is active.',
     },
     lease: {
       flag: 'lease',
       group: 'election',
       type: OBJECT_NAME,
       default: 'skep-operator',
-      sentence: 'Name of the leader election Lease.',
+      description: 'Name of the leader election Lease.',
     },
     leaseNamespace: {
       flag: 'lease-namespace',
@@ -85,32 +85,32 @@ const TABLE: OptionTable<OperatorConfig> = {
       type: OBJECT_NAME,
       default: '',
       defaultText: "the service account's namespace",
-      sentence: 'Namespace of the Lease.',
+      description: 'Namespace of the Lease.',
     },
     metricsPort: {
       flag: 'metrics-port',
       group: 'health',
       type: PORT,
       default: 8080,
-      sentence: 'TCP port for /metrics, /livez and /readyz. 0 disables them.',
+      description: 'TCP port for /metrics, /livez and /readyz. 0 disables them.',
     },
     metricsHost: {
       flag: 'metrics-host',
       group: 'health',
       type: HOST,
       default: '0.0.0.0',
-      sentence: 'Address on which the metrics port listens.',
+      description: 'Address on which the metrics port listens.',
     },
     logLevel: {
       flag: 'log-level',
       group: 'health',
       type: choice('debug', 'info', 'warn', 'error'),
       default: 'info',
-      sentence: 'Minimum log level.',
+      description: 'Minimum log level.',
     },
   },
   derive: (config) => config,
-  fault: () => null,
+  validate: () => null,
 }
 
 /** Parses the options. Throws `UsageError` for invalid values, and a commander error for unknown flags. */

@@ -40,9 +40,9 @@ export async function operatorCommand(args: string[]): Promise<number> {
   const job = args[0] === undefined ? undefined : JOBS[args[0]]
   if (job !== undefined) return await (await job())(args.slice(1))
   try {
-    const { config, print } = readConfig(args, process.env)
-    if (print !== null) {
-      process.stdout.write(print)
+    const { config, configText } = readConfig(args, process.env)
+    if (configText !== null) {
+      process.stdout.write(configText)
       return OK
     }
     return await operate(config)

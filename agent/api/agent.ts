@@ -2,20 +2,20 @@
 // authentication.
 
 import type { AgentRow, Command, Details, DetailsPart, Results, TorrentRow } from '@skep/wire/agent/control.ts'
-import type { PushSubscribed } from '@skep/wire/agent/control-fields.ts'
+import type { PushSubscriptionJson } from '@skep/wire/agent/control-fields.ts'
 
 /** Commands that the control port handles itself instead of passing them to `run`. */
-export type OwnCommand =
+export type AgentCommand =
   | ('subscribe' | 'unsubscribe' | 'watch' | 'media' | 'read' | 'pair' | 'devices' | 'revoke')
   | ('push-key' | 'push' | 'push-end' | 'push-test')
 
 /** Web Push operations. All methods reject with a command error on failure. */
 export type PushApi = {
   /** Returns the agent's VAPID public key. */
-  key(): Promise<string>
+  publicKey(): Promise<string>
   /** Adds a subscription. `device` is the paired device that owns it, or null for the local user. */
-  begin(subscription: PushSubscribed, device: string | null): Promise<void>
-  end(endpoint: string): Promise<void>
+  subscribe(subscription: PushSubscriptionJson, device: string | null): Promise<void>
+  unsubscribe(endpoint: string): Promise<void>
   /** Sends a test notification. Resolves once the push service has accepted it. */
   test(endpoint: string): Promise<void>
 }
@@ -33,7 +33,7 @@ export type ControlledAgent = {
    * from 0 to 1.
    */
   run(
-    command: Exclude<Command, { command: OwnCommand }>,
+    command: Exclude<Command, { command: AgentCommand }>,
     progress: (part: number) => void,
   ): Promise<Results[keyof Results] | null>
   /**

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type TestContext, test } from 'node:test'
-import { ClusterRelay } from './cluster-proxy.ts'
+import { ClusterProxy } from './cluster-proxy.ts'
 
 async function serve(t: TestContext, listener: RequestListener): Promise<string> {
   const server = createServer(listener).listen(0, '127.0.0.1')
@@ -14,8 +14,8 @@ async function serve(t: TestContext, listener: RequestListener): Promise<string>
 
 /** Sends one call through a proxy whose second replica works. Returns the HTTP status. */
 async function callVia(t: TestContext, first: string): Promise<number> {
-  const proxy = new ClusterRelay([first, await serve(t, (_, response) => response.end('{}'))], 'token')
-  const origin = await serve(t, (request, response) => void proxy.answer(request, response))
+  const proxy = new ClusterProxy([first, await serve(t, (_, response) => response.end('{}'))], 'token')
+  const origin = await serve(t, (request, response) => void proxy.proxyCall(request, response))
   return (await fetch(origin, { method: 'POST', body: '{}' })).status
 }
 

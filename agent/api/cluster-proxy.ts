@@ -29,11 +29,11 @@ const RESPONSE_TIMEOUT_MS = 15_000
 
 export const isProxiedCall = (path: string): boolean => PROXIED_PATHS.test(path)
 
-export class ClusterRelay {
+export class ClusterProxy {
   private readonly origins: readonly string[]
   private readonly token: string
   /** Index of the replica to try first, normally the last one that responded. */
-  private first = 0
+  private preferredIndex = 0
 
   /** `origins` are the replicas' HTTP origins, such as `http://127.0.0.1:8168`. */
   constructor(origins: readonly string[], token: string) {
@@ -41,25 +41,25 @@ export class ClusterRelay {
     this.token = token
   }
 
-  async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async proxyCall(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const body = await readRequestBody(request, MAX_REQUEST_BYTES)
     if (body === null)
       return sendConnectError(response, 413, 'resource_exhausted', 'the request is too large')
-    const gone = new AbortController()
-    response.once('close', () => gone.abort())
-    const { origins, first } = this
+    const clientClosed = new AbortController()
+    response.once('close', () => clientClosed.abort())
+    const { origins, preferredIndex } = this
     for (let tried = 0; tried < origins.length; tried++) {
-      const at = (first + tried) % origins.length
-      const answer = await this.ask(origins[at]!, request, body, gone.signal)
-      if (answer === null) continue
+      const at = (preferredIndex + tried) % origins.length
+      const upstreamResponse = await this.callReplica(origins[at]!, request, body, clientClosed.signal)
+      if (upstreamResponse === null) continue
       // After a timeout, start with the next replica, even if the client has already disconnected.
-      this.first = answer === 'silent' ? (at + 1) % origins.length : at
-      if (gone.signal.aborted) return
-      if (answer === 'silent')
+      this.preferredIndex = upstreamResponse === 'silent' ? (at + 1) % origins.length : at
+      if (clientClosed.signal.aborted) return
+      if (upstreamResponse === 'silent')
         return sendConnectError(response, 504, 'deadline_exceeded', 'the tracker did not respond in time')
-      const { 'content-type': type = 'application/json' } = answer.headers
-      response.writeHead(answer.statusCode ?? 502, { 'content-type': type, 'cache-control': 'no-store' })
-      await pipeline(answer, response).catch(() => response.destroy())
+      const { 'content-type': type = 'application/json' } = upstreamResponse.headers
+      response.writeHead(upstreamResponse.statusCode ?? 502, { 'content-type': type, 'cache-control': 'no-store' })
+      await pipeline(upstreamResponse, response).catch(() => response.destroy())
       return
     }
     sendConnectError(response, 503, 'unavailable', 'the local tracker cluster is unreachable')
@@ -71,11 +71,11 @@ export class ClusterRelay {
    * already read after the upgrade request. If no replica accepts, the socket is closed and the web UI
    * reconnects.
    */
-  handOn({ headers }: IncomingMessage, socket: Duplex, head: Buffer, tried = 0): void {
-    const { origins, first } = this
+  proxyWebSocket({ headers }: IncomingMessage, socket: Duplex, head: Buffer, tried = 0): void {
+    const { origins, preferredIndex } = this
     const names = ['sec-websocket-key', 'sec-websocket-version'] as const
     const handshakeHeaders = Object.fromEntries(names.map((name) => [name, headers[name] ?? '']))
-    const upstreamRequest = ask(`${origins[(first + tried) % origins.length]}${RELAY_PATH}`, {
+    const upstreamRequest = ask(`${origins[(preferredIndex + tried) % origins.length]}${RELAY_PATH}`, {
       headers: {
         ...handshakeHeaders,
         connection: 'upgrade',
@@ -84,13 +84,13 @@ export class ClusterRelay {
       },
       timeout: RESPONSE_TIMEOUT_MS,
     })
-    const gone = (): void => void upstreamRequest.destroy()
-    socket.once('close', gone)
-    upstreamRequest.on('upgrade', ({ headers: answer }, upstream, upstreamHead) => {
+    const clientClosed = (): void => void upstreamRequest.destroy()
+    socket.once('close', clientClosed)
+    upstreamRequest.on('upgrade', ({ headers: upstreamResponse }, upstream, upstreamHead) => {
       upstreamRequest.setTimeout(0)
       upstream.setTimeout(0)
       const fields = ['upgrade', 'connection', 'sec-websocket-accept', 'sec-websocket-protocol']
-      const lines = fields.map((name) => `${name}: ${String(answer[name])}\r\n`)
+      const lines = fields.map((name) => `${name}: ${String(upstreamResponse[name])}\r\n`)
       socket.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`)
       socket.write(upstreamHead)
       upstream.write(head)
@@ -100,12 +100,12 @@ export class ClusterRelay {
         from.once('close', () => to.destroy())
       }
     })
-    upstreamRequest.on('timeout', gone)
+    upstreamRequest.on('timeout', clientClosed)
     upstreamRequest.on('response', () => socket.destroy())
     upstreamRequest.on('error', () => {
-      socket.off('close', gone)
+      socket.off('close', clientClosed)
       if (tried + 1 < origins.length && !socket.destroyed)
-        this.handOn({ headers } as IncomingMessage, socket, head, tried + 1)
+        this.proxyWebSocket({ headers } as IncomingMessage, socket, head, tried + 1)
       else socket.destroy()
     })
     upstreamRequest.end()
@@ -115,7 +115,7 @@ export class ClusterRelay {
    * Sends the call to one replica. Resolves to null if no connection was established, and to `'silent'` on
    * a later timeout or error.
    */
-  private ask(
+  private callReplica(
     origin: string,
     { url, headers }: IncomingMessage,
     body: Buffer,
@@ -136,9 +136,9 @@ export class ClusterRelay {
           agent: false,
           timeout: RESPONSE_TIMEOUT_MS,
         },
-        (answer) => {
+        (upstreamResponse) => {
           upstreamRequest.setTimeout(0)
-          resolve(answer)
+          resolve(upstreamResponse)
         },
       )
       let isConnected = false

@@ -46,7 +46,7 @@ export type Result = Results[keyof Results] | null
 export type Socket = {
   send(text: string): void
   /** Number of buffered bytes that the client has not read yet. */
-  readonly unread: number
+  readonly bufferedAmount: number
   close(code: number, reason: string): void
 }
 
@@ -62,8 +62,8 @@ export type ControlConnectionOptions = {
   readonly agent: ControlledAgent
   readonly feed: Feed
   /** Slower feed for clients in data-saver mode. */
-  readonly sparingFeed: Feed
-  readonly answers: IdempotencyCache<Result>
+  readonly dataSaverFeed: Feed
+  readonly resultCache: IdempotencyCache<Result>
   readonly media: (infoHash: string, file: number) => Media
   readonly read: (wanted: MediaReadRequest, signal: AbortSignal) => Promise<FileChunk>
   /** Device management on behalf of this connection. Its own device is marked in the rows. */
@@ -73,29 +73,29 @@ export type ControlConnectionOptions = {
   readonly device: string | null
   readonly now: () => number
   /** Reports an unexpected exception thrown by a command. */
-  readonly bug: (error: unknown, command: string) => void
+  readonly onInternalError: (error: unknown, command: string) => void
 }
 
 export class ControlConnection implements FeedSubscriber {
-  private readonly o: ControlConnectionOptions
-  private running = 0
+  private readonly options: ControlConnectionOptions
+  private commandsInFlight = 0
   private watched: Watched | null = null
   private isClosed = false
-  private readonly ending = new AbortController()
+  private readonly closing = new AbortController()
 
   constructor(options: ControlConnectionOptions) {
-    this.o = options
+    this.options = options
     this.sendMessage({ kind: 'welcome', agent: options.agent.agentRow() })
   }
 
   /** Never throws: a bug in parsing a command or in sending its reply closes only this connection. */
-  hear(text: string): void {
+  receive(text: string): void {
     this.handle(text).catch((error: unknown) => this.abort(error, 'message'))
   }
 
   private abort(error: unknown, operation: string): void {
-    this.o.bug(error, operation)
-    this.o.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the agent log')
+    this.options.onInternalError(error, operation)
+    this.options.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the agent log')
   }
 
   private async handle(text: string): Promise<void> {
@@ -103,21 +103,21 @@ export class ControlConnection implements FeedSubscriber {
     if (read.ok) await this.respond(read.command)
     else if (read.id !== null)
       this.sendMessage({ kind: 'reply', id: read.id, error: { code: 'malformed', message: read.reason } })
-    else this.o.socket.close(CLOSE.malformed, read.reason)
+    else this.options.socket.close(CLOSE.malformed, read.reason)
   }
 
   send(message: string): void {
-    if (!this.isClosed) this.o.socket.send(message)
+    if (!this.isClosed) this.options.socket.send(message)
   }
 
   isBehind(): boolean {
-    return this.o.socket.unread > BACKPRESSURE_BYTES
+    return this.options.socket.bufferedAmount > BACKPRESSURE_BYTES
   }
 
-  closed(): void {
+  onClose(): void {
     this.isClosed = true
-    this.ending.abort()
-    this.leave()
+    this.closing.abort()
+    this.unsubscribe()
     this.watch(null, [], false)
   }
 
@@ -128,16 +128,16 @@ export class ControlConnection implements FeedSubscriber {
   private async respond(command: Command): Promise<void> {
     const { id } = command
     let reply: Reply
-    this.running++
+    this.commandsInFlight++
     try {
-      if (this.running > MAX_COMMANDS_IN_FLIGHT)
+      if (this.commandsInFlight > MAX_COMMANDS_IN_FLIGHT)
         throw new CommandError(
           'busy',
           `${MAX_COMMANDS_IN_FLIGHT} commands are in progress, which is the limit; wait for a response`,
         )
-      reply = { kind: 'reply', id, result: await this.once(command) }
+      reply = { kind: 'reply', id, result: await this.runIdempotent(command) }
     } catch (error) {
-      if (!(error instanceof CommandError)) this.o.bug(error, command.command)
+      if (!(error instanceof CommandError)) this.options.onInternalError(error, command.command)
       reply = {
         kind: 'reply',
         id,
@@ -147,48 +147,48 @@ export class ControlConnection implements FeedSubscriber {
             : { code: 'internal', message: 'internal error; see the agent log' },
       }
     } finally {
-      this.running--
+      this.commandsInFlight--
     }
     this.sendMessage(reply)
     // Send the first snapshot after the reply, so that the client can associate it with this subscription.
     if (command.command !== 'subscribe' || this.isClosed) return
-    this.leave()
-    const { feed, sparingFeed } = this.o
-    const followed = command.sparing ? sparingFeed : feed
-    followed.follow(this)
+    this.unsubscribe()
+    const { feed, dataSaverFeed } = this.options
+    const followed = command.dataSaver ? dataSaverFeed : feed
+    followed.subscribe(this)
   }
 
-  private leave(): void {
-    this.o.feed.leave(this)
-    this.o.sparingFeed.leave(this)
+  private unsubscribe(): void {
+    this.options.feed.unsubscribe(this)
+    this.options.dataSaverFeed.unsubscribe(this)
   }
 
-  private once(command: Command): Promise<Result> {
+  private runIdempotent(command: Command): Promise<Result> {
     const { id, key, ...request } = command
     if (key === undefined || READ_ONLY_COMMANDS.includes(command.command)) return this.run(command)
-    const { answers, now } = this.o
-    return answers.once(key, JSON.stringify(request), now(), () => this.run(command))
+    const { resultCache, now } = this.options
+    return resultCache.runOnce(key, JSON.stringify(request), now(), () => this.run(command))
   }
 
   private async run(command: Command): Promise<Result> {
-    const { agent, media, read, devices, push, device } = this.o
+    const { agent, media, read, devices, push, device } = this.options
     switch (command.command) {
       case 'subscribe':
         return null
       case 'unsubscribe':
-        this.leave()
+        this.unsubscribe()
         return null
       case 'watch':
         this.watch(
           command.torrent,
-          command.parts ?? (command.sparing ? DATA_SAVER_PARTS : ALL_PARTS),
-          command.sparing,
+          command.parts ?? (command.dataSaver ? DATA_SAVER_PARTS : ALL_PARTS),
+          command.dataSaver,
         )
         return null
       case 'media':
         return media(command.torrent, command.file)
       case 'read':
-        return await read(command, this.ending.signal)
+        return await read(command, this.closing.signal)
       case 'pair':
         return devices.offer()
       case 'devices':
@@ -196,12 +196,12 @@ export class ControlConnection implements FeedSubscriber {
       case 'revoke':
         return { revoked: await devices.revoke(command.device) }
       case 'push-key':
-        return { publicKey: await push.key() }
+        return { publicKey: await push.publicKey() }
       case 'push':
-        await push.begin(command.subscription, device)
+        await push.subscribe(command.subscription, device)
         return null
       case 'push-end':
-        await push.end(command.endpoint)
+        await push.unsubscribe(command.endpoint)
         return null
       case 'push-test':
         await push.test(command.endpoint)
@@ -217,9 +217,9 @@ export class ControlConnection implements FeedSubscriber {
     clearInterval(this.watched?.timer)
     this.watched = null
     if (infoHash === null || this.isClosed) return
-    if (this.o.agent.details(infoHash, []) === null)
+    if (this.options.agent.details(infoHash, []) === null)
       throw new CommandError('unknown', `unknown torrent ${infoHash}`)
-    const watched: Watched = { infoHash, parts, files: [], told: new Map(), timer: undefined }
+    const watched: Watched = { infoHash, parts, files: [], lastSent: new Map(), timer: undefined }
     this.watched = watched
     this.pollDetails(watched)
     watched.timer = setInterval(
@@ -237,14 +237,14 @@ export class ControlConnection implements FeedSubscriber {
   /** Sends the details that have changed since the last poll. */
   private pollDetails(watched: Watched): void {
     if (this.isBehind()) return
-    const found = this.o.agent.details(watched.infoHash, watched.parts)
+    const found = this.options.agent.details(watched.infoHash, watched.parts)
     if (found === null) return
     const { infoHash, files, ...others } = found
     const changed: Record<string, unknown> = {}
     for (const [part, value] of Object.entries(others)) {
       const text = JSON.stringify(value)
-      if (watched.told.get(part) === text) continue
-      watched.told.set(part, text)
+      if (watched.lastSent.get(part) === text) continue
+      watched.lastSent.set(part, text)
       changed[part] = value
     }
     if (files !== undefined) {
@@ -262,6 +262,6 @@ type Watched = {
   readonly parts: readonly DetailsPart[]
   /** The file rows that were last sent. */
   files: readonly FileRow[]
-  readonly told: Map<string, string>
+  readonly lastSent: Map<string, string>
   timer: NodeJS.Timeout | undefined
 }

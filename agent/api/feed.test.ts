@@ -9,12 +9,12 @@ class FakeSubscriber implements FeedSubscriber {
   readonly torrents = new Map<string, TorrentRow>()
   number = 0
   behind = false
-  wholes = 0
+  snapshots = 0
 
   send(message: string): void {
     const parsed = JSON.parse(message) as State | Patch
     if (parsed.kind === 'state') {
-      this.wholes++
+      this.snapshots++
       this.torrents.clear()
       for (const row of parsed.torrents) this.torrents.set(row.infoHash, row)
     } else {
@@ -39,8 +39,8 @@ test('subscribers converge on the current state even after missing patches', (t)
   const rows = new Map([['a', row('a', 0)]])
   const feed = new Feed({ agentRow: () => ({}) as AgentRow, torrentRows: () => rows.values() })
   const [quick, slow] = [new FakeSubscriber(), new FakeSubscriber()]
-  feed.follow(quick)
-  feed.follow(slow)
+  feed.subscribe(quick)
+  feed.subscribe(slow)
   slow.behind = true
   rows.set('a', row('a', 1)).set('b', row('b', 2))
   feed.tick()
@@ -54,12 +54,12 @@ test('subscribers converge on the current state even after missing patches', (t)
   rows.set('c', row('c', 3))
   feed.tick()
   for (const page of [quick, slow]) assert.deepEqual([...page.torrents.values()], [row('c', 3)])
-  assert.deepEqual([quick.wholes, slow.wholes], [1, 2])
+  assert.deepEqual([quick.snapshots, slow.snapshots], [1, 2])
   // The feed does not poll without subscribers. The next subscriber must still get the current state.
-  feed.leave(quick)
-  feed.leave(slow)
+  feed.unsubscribe(quick)
+  feed.unsubscribe(slow)
   rows.clear()
-  feed.follow(quick)
+  feed.subscribe(quick)
   assert.equal(quick.torrents.size, 0)
-  feed.leave(quick)
+  feed.unsubscribe(quick)
 })

@@ -20,7 +20,7 @@ export class Feed {
   private readonly agent: Pick<ControlledAgent, 'agentRow' | 'torrentRows'>
   private readonly subscribers = new Set<FeedSubscriber>()
   /** Subscribers that missed a patch. They get a full snapshot once their buffer has drained. */
-  private readonly missed = new Set<FeedSubscriber>()
+  private readonly needSnapshot = new Set<FeedSubscriber>()
   private readonly torrents = new Map<string, TorrentRow>()
   private row: AgentRow | null = null
   private number = 0
@@ -33,7 +33,7 @@ export class Feed {
   }
 
   /** Adds a subscriber. It receives a full snapshot, followed by patches. */
-  follow(subscriber: FeedSubscriber): void {
+  subscribe(subscriber: FeedSubscriber): void {
     if (this.subscribers.size === 0) {
       this.torrents.clear()
       this.row = null
@@ -41,13 +41,13 @@ export class Feed {
       this.timer = setInterval(() => this.tick(), this.tickMs)
     }
     this.subscribers.add(subscriber)
-    if (subscriber.isBehind()) this.missed.add(subscriber)
+    if (subscriber.isBehind()) this.needSnapshot.add(subscriber)
     else this.sendSnapshot(subscriber)
   }
 
-  leave(subscriber: FeedSubscriber): void {
+  unsubscribe(subscriber: FeedSubscriber): void {
     this.subscribers.delete(subscriber)
-    this.missed.delete(subscriber)
+    this.needSnapshot.delete(subscriber)
     if (this.subscribers.size === 0) clearInterval(this.timer)
   }
 
@@ -57,13 +57,13 @@ export class Feed {
     const message = patch === null ? '' : JSON.stringify(patch)
     for (const subscriber of this.subscribers)
       if (subscriber.isBehind()) {
-        if (patch !== null) this.missed.add(subscriber)
-      } else if (this.missed.has(subscriber)) this.sendSnapshot(subscriber)
+        if (patch !== null) this.needSnapshot.add(subscriber)
+      } else if (this.needSnapshot.has(subscriber)) this.sendSnapshot(subscriber)
       else if (patch !== null) subscriber.send(message)
   }
 
   private sendSnapshot(subscriber: FeedSubscriber): void {
-    this.missed.delete(subscriber)
+    this.needSnapshot.delete(subscriber)
     const state: State = {
       kind: 'state',
       number: this.number,
@@ -99,11 +99,11 @@ export class Feed {
   }
 
   private pruneRemoved(): string[] {
-    const here = new Set<string>()
-    for (const { infoHash } of this.agent.torrentRows()) here.add(infoHash)
-    const gone = [...this.torrents.keys()].filter((infoHash) => !here.has(infoHash))
-    for (const infoHash of gone) this.torrents.delete(infoHash)
-    return gone
+    const present = new Set<string>()
+    for (const { infoHash } of this.agent.torrentRows()) present.add(infoHash)
+    const removed = [...this.torrents.keys()].filter((infoHash) => !present.has(infoHash))
+    for (const infoHash of removed) this.torrents.delete(infoHash)
+    return removed
   }
 }
 

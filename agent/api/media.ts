@@ -75,10 +75,10 @@ export class Media {
    * Returns a signed URL, which is valid until it expires or `holder` is revoked. Throws a command error if
    * the file is unknown or unreadable.
    */
-  urlOf(infoHash: string, file: number, holder: Principal): MediaUrl {
+  urlOf(infoHash: string, file: number, principal: Principal): MediaUrl {
     const found = this.agent.mediaFile(infoHash, file)
     if (found === null) throw new CommandError('unknown', `file ${file} not found in torrent ${infoHash}`)
-    const { signature, expiresAt } = this.access.signMedia({ infoHash, file }, holder, this.now())
+    const { signature, expiresAt } = this.access.signMedia({ infoHash, file }, principal, this.now())
     const name = encodeURIComponent(found.name.toWellFormed())
     return {
       path: `/media/${infoHash}/${file}/${expiresAt}/${signature}/${name}`,
@@ -106,13 +106,13 @@ export class Media {
   }
 
   /** Handles a request under `/media/`. Returns false for any other path. */
-  async answer(request: IncomingMessage, response: ServerResponse): Promise<boolean> {
+  async handleRequest(request: IncomingMessage, response: ServerResponse): Promise<boolean> {
     const path = request.url ?? ''
     if (!path.startsWith('/media/')) return false
     const [, infoHash = '', file = '', expiresAt = '', signature = ''] = PATH.exec(path) ?? []
     const fileRef = { infoHash, file: Number(file) }
-    const holder = this.access.signedFor(fileRef, Number(expiresAt), signature, this.now())
-    if (holder === null)
+    const principal = this.access.verifyMediaSignature(fileRef, Number(expiresAt), signature, this.now())
+    if (principal === null)
       return sendError(
         response,
         403,
@@ -142,7 +142,7 @@ export class Media {
     response.writeHead(range.partial ? 206 : 200, { 'content-type': type ?? ATTACHMENT_TYPE })
     if (request.method === 'HEAD' || from === to) response.end()
     else if (this.reads >= MAX_CONCURRENT_READS) response.destroy()
-    else await this.send(found.read(from, to, this.signalOf(response, holder)), response)
+    else await this.send(found.read(from, to, this.signalOf(response, principal)), response)
     return true
   }
 
@@ -160,9 +160,9 @@ export class Media {
   }
 
   private signalOf(response: ServerResponse, { revoked }: Principal): AbortSignal {
-    const gone = new AbortController()
-    response.once('close', () => gone.abort())
-    return AbortSignal.any([gone.signal, this.stopping.signal, revoked])
+    const clientClosed = new AbortController()
+    response.once('close', () => clientClosed.abort())
+    return AbortSignal.any([clientClosed.signal, this.stopping.signal, revoked])
   }
 
   private async send(bytes: AsyncIterable<Uint8Array>, response: ServerResponse): Promise<void> {
@@ -197,14 +197,14 @@ type Range = { readonly from: number; readonly to: number; readonly partial: boo
  * multi-range header selects the whole file.
  */
 function parseRange(header: string | undefined, sizeBytes: number): Range | null {
-  const whole = { from: 0, to: sizeBytes, partial: false }
+  const fullRange = { from: 0, to: sizeBytes, partial: false }
   const [, first = '', last = ''] = /^bytes=(\d{0,15})-(\d{0,15})$/.exec(header ?? '') ?? []
-  if (first === '' && last === '') return whole
+  if (first === '' && last === '') return fullRange
   if (first === '') {
     const from = Math.max(0, sizeBytes - Number(last))
     return Number(last) === 0 || sizeBytes === 0 ? null : { from, to: sizeBytes, partial: true }
   }
-  if (last !== '' && Number(last) < Number(first)) return whole
+  if (last !== '' && Number(last) < Number(first)) return fullRange
   const to = last === '' ? sizeBytes : Math.min(sizeBytes, Number(last) + 1)
   return Number(first) >= sizeBytes ? null : { from: Number(first), to, partial: true }
 }

@@ -14,7 +14,7 @@ import { RelayClient } from './relay-connection.ts'
 /** Fake replica that accepts the agent once it has proven possession of its key. */
 class Replica {
   readonly held: Promise<WebSocket>
-  readonly plates: string[] = []
+  readonly nameplates: string[] = []
   private readonly server: Server = createServer()
   private readonly sockets = new WebSocketServer({ server: this.server })
 
@@ -27,8 +27,8 @@ class Replica {
       socket.send(message)
       const [proof] = (await once(socket, 'message')) as [Buffer]
       if (finish(proof) === null) return socket.close()
-      socket.on('message', (data: Buffer) => this.plates.push(String(data.subarray(5))))
-      socket.send(encodeFrame(FRAME.beat, 0, new Uint8Array(0)))
+      socket.on('message', (data: Buffer) => this.nameplates.push(String(data.subarray(5))))
+      socket.send(encodeFrame(FRAME.heartbeat, 0, new Uint8Array(0)))
       resolve(socket)
     })
   }
@@ -49,25 +49,25 @@ test('connects to the next replica when the current one fails, and re-registers 
   const [first, second] = [new Replica(), new Replica()]
   const urls = [await first.open(t), await second.open(t)]
   const notes: boolean[] = []
-  const devices = new Devices({ known: [], save: async () => {}, note: () => {} })
+  const devices = new Devices({ stored: [], save: async () => {}, onChange: () => {} })
   const line = new RelayClient({
-    calls: {
+    sessionOptions: {
       secret: newSecret(),
       name: 'home',
       devices,
       now: Date.now,
-      enter: () => assert.fail('no client should connect'),
+      attach: () => assert.fail('no client should connect'),
     },
     urls: urls.map((url) => () => url),
-    note: (reached) => notes.push(reached),
+    onStatus: (isConnected) => notes.push(isConnected),
   })
   t.after(() => line.stop())
   const socket = await first.held
-  line.offer('K3QX9M2P')
+  line.registerCode('K3QX9M2P')
   first.end()
   await once(socket, 'close')
   const next = await second.held
   await once(next, 'message')
-  assert.deepEqual(second.plates, ['K3'])
+  assert.deepEqual(second.nameplates, ['K3'])
   assert.deepEqual(notes, [true, false, true])
 })

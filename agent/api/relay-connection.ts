@@ -12,7 +12,7 @@ import {
   RELAY_HEARTBEAT_MS,
 } from '@skep/wire/agent/agent-relay.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
-import { noiseRespond, publicOf } from '@skep/wire/crypto/noise.ts'
+import { noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { PAIRING_CODE_TTL_MS } from './auth/pairing.ts'
 import { RelaySession, type RelaySessionOptions } from './relayed-session.ts'
 
@@ -25,7 +25,7 @@ const MAX_RETRY_MS = 30_000
 const HEARTBEAT_TIMEOUT_MS = 2.5 * RELAY_HEARTBEAT_MS
 
 export type RelayOptions = {
-  readonly calls: RelaySessionOptions
+  readonly sessionOptions: RelaySessionOptions
   /**
    * URLs of replicas or load balancers, as `wss://HOST:PORT/relay`. They are functions because a signed URL
    * must be regenerated for each attempt.
@@ -34,29 +34,29 @@ export type RelayOptions = {
   /**
    * Logs a connection attempt's outcome or a disconnect. The callee suppresses repeats of the same reason.
    */
-  readonly note: (reached: boolean, reason: string) => void
+  readonly onStatus: (isConnected: boolean, reason: string) => void
 }
 
 export class RelayClient {
-  private readonly o: RelayOptions
+  private readonly options: RelayOptions
   private socket: WebSocket | null = null
   private readonly sessions = new Map<number, RelaySession>()
   /** Public prefix (nameplate) of the current pairing code, or empty if there is none. */
   private nameplate = ''
   private nameplateTimer: NodeJS.Timeout | undefined
-  private next = 0
+  private nextUrlIndex = 0
   private retryMs = 0
   private timer: NodeJS.Timeout | undefined
-  private reached = false
+  private isConnected = false
   private ended = false
 
   constructor(options: RelayOptions) {
-    this.o = options
+    this.options = options
     this.dial()
   }
 
   /** Registers the code's prefix with the relay, so that clients with the code can reach this agent. */
-  offer(code: string): void {
+  registerCode(code: string): void {
     this.nameplate = code.slice(0, NAMEPLATE_LENGTH)
     this.sendNameplate()
     // Clear the prefix on expiry. A stale one could collide with another agent's code.
@@ -68,7 +68,7 @@ export class RelayClient {
   }
 
   private sendNameplate(): void {
-    if (this.reached) this.sendFrame(FRAME.plate, 0, new TextEncoder().encode(this.nameplate))
+    if (this.isConnected) this.sendFrame(FRAME.nameplate, 0, new TextEncoder().encode(this.nameplate))
   }
 
   private sendFrame(kind: number, channel: number, body: Uint8Array): void {
@@ -76,21 +76,21 @@ export class RelayClient {
   }
 
   private dial(): void {
-    const { urls, calls } = this.o
-    const socket = new WebSocket(urls[this.next++ % urls.length]!(), AGENT_PROTOCOL)
+    const { urls, sessionOptions } = this.options
+    const socket = new WebSocket(urls[this.nextUrlIndex++ % urls.length]!(), AGENT_PROTOCOL)
     this.socket = socket
     socket.binaryType = 'arraybuffer'
     this.resetHeartbeatTimeout(socket)
-    socket.onopen = () => socket.send(Uint8Array.from(publicOf(calls.secret)))
-    let proven = false
+    socket.onopen = () => socket.send(Uint8Array.from(publicKeyOf(sessionOptions.secret)))
+    let isAuthenticated = false
     socket.onmessage = ({ data }) => {
       if (socket !== this.socket || typeof data === 'string') return
       this.resetHeartbeatTimeout(socket)
       const bytes = new Uint8Array(data as ArrayBuffer)
-      if (proven) return this.onFrame(bytes)
-      const proof = noiseRespond(calls.secret, REGISTER_PROLOGUE, bytes)
+      if (isAuthenticated) return this.onFrame(bytes)
+      const proof = noiseRespond(sessionOptions.secret, REGISTER_PROLOGUE, bytes)
       if (proof === null) return socket.close()
-      proven = true
+      isAuthenticated = true
       socket.send(Uint8Array.from(proof.message))
     }
     socket.onclose = ({ code, reason }) => this.onDisconnect(socket, code, reason)
@@ -111,16 +111,16 @@ export class RelayClient {
     const frame = decodeFrame(bytes)
     if (frame === null) return
     const { kind, channel, body } = frame
-    if (kind === FRAME.beat && !this.reached) {
-      this.reached = true
+    if (kind === FRAME.heartbeat && !this.isConnected) {
+      this.isConnected = true
       this.retryMs = 0
-      this.o.note(true, '')
+      this.options.onStatus(true, '')
       this.sendNameplate()
     }
     const session = this.sessions.get(channel)
     if (kind === FRAME.open && session === undefined && this.sessions.size < MAX_SESSIONS)
       this.open(channel, body)
-    else session?.take(kind, body)
+    else session?.handleFrame(kind, body)
     if (kind === FRAME.end) this.sessions.delete(channel)
   }
 
@@ -129,8 +129,8 @@ export class RelayClient {
       this.sendFrame(kind, channel, body)
       if (kind === FRAME.end) this.sessions.delete(channel)
     }
-    const session = new RelaySession(first, this.o.calls, sendFrame)
-    if (!session.isOver) this.sessions.set(channel, session)
+    const session = new RelaySession(first, this.options.sessionOptions, sendFrame)
+    if (!session.isEnded) this.sessions.set(channel, session)
   }
 
   private onDisconnect(socket: WebSocket, code: number, reason: string): void {
@@ -138,20 +138,20 @@ export class RelayClient {
     this.socket = null
     clearTimeout(this.timer)
     clearTimeout(this.nameplateTimer)
-    for (const session of this.sessions.values()) session.gone()
+    for (const session of this.sessions.values()) session.closeSilently()
     this.sessions.clear()
     // Reconnect immediately the first time, then back off. An authorization failure waits the maximum delay.
     const wait = code === CLOSE.unauthorized ? MAX_RETRY_MS : this.retryMs
     this.retryMs = Math.min(Math.max(this.retryMs * 2, MIN_RETRY_MS), MAX_RETRY_MS)
-    this.reached = false
-    this.o.note(false, reason || 'the relay is unreachable')
+    this.isConnected = false
+    this.options.onStatus(false, reason || 'the relay is unreachable')
     this.timer = setTimeout(() => this.dial(), wait * (0.75 + Math.random() / 2))
   }
 
   stop(): void {
     this.ended = true
     clearTimeout(this.timer)
-    for (const session of this.sessions.values()) session.gone()
+    for (const session of this.sessions.values()) session.closeSilently()
     this.socket?.close()
   }
 }

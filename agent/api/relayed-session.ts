@@ -5,15 +5,15 @@
 import {
   encodeEnd,
   FRAME,
-  keyText,
+  encodeKey,
   PAIRING_CHANNEL,
   RELAY_CLOSE,
   SESSION_PROLOGUE,
-  TO,
+  TARGET,
 } from '@skep/wire/agent/agent-relay.ts'
 import { CLOSE, MAX_CONTROL_MESSAGE_BYTES } from '@skep/wire/agent/control-socket.ts'
 import { SESSION_BYTES, SHARE_BYTES, share } from '@skep/wire/crypto/cpace.ts'
-import { type Ciphers, ciphersOf, noiseRespond, publicOf } from '@skep/wire/crypto/noise.ts'
+import { type Ciphers, ciphersOf, noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { type PairingReply, readPairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CLOSE_ABNORMAL, EncryptedChannel } from '@skep/wire/crypto/secure-channel.ts'
 import type { Devices, Principal } from './auth/devices.ts'
@@ -41,35 +41,35 @@ export type RelaySessionOptions = {
   readonly devices: Devices
   readonly now: () => number
   /** See `ControlServer.enter`. */
-  readonly enter: (holder: Principal, socket: Socket) => ConnectionHandlers
+  readonly attach: (principal: Principal, socket: Socket) => ConnectionHandlers
 }
 
 export class RelaySession {
-  private readonly o: RelaySessionOptions
+  private readonly options: RelaySessionOptions
   private readonly send: (kind: number, body: Uint8Array) => void
-  private sealed: EncryptedChannel | null = null
-  private entered: ConnectionHandlers | null = null
+  private channel: EncryptedChannel | null = null
+  private handlers: ConnectionHandlers | null = null
   /** The pairing code used for the handshake, or null if the agent's key was used. */
   private code: string | null = null
   private gotFirstMessage = false
   /** True once the session has ended. */
-  isOver = false
+  isEnded = false
   private readonly firstMessageTimer: NodeJS.Timeout
 
   /** `first` is a `TO` byte followed by the client's handshake message. */
-  constructor(first: Uint8Array, calls: RelaySessionOptions, send: (kind: number, body: Uint8Array) => void) {
-    this.o = calls
+  constructor(first: Uint8Array, options: RelaySessionOptions, send: (kind: number, body: Uint8Array) => void) {
+    this.options = options
     this.send = send
     this.firstMessageTimer = setTimeout(
       () => this.end(CLOSE.unauthorized, 'handshake timed out'),
       FIRST_MESSAGE_TIMEOUT_MS,
     )
-    if (first[0] === TO.key) this.byKey(first.subarray(1))
-    else this.byCode(first.subarray(1))
+    if (first[0] === TARGET.key) this.handshakeWithKey(first.subarray(1))
+    else this.handshakeWithCode(first.subarray(1))
   }
 
-  private byKey(message: Uint8Array): void {
-    const handshake = noiseRespond(this.o.secret, SESSION_PROLOGUE, message)
+  private handshakeWithKey(message: Uint8Array): void {
+    const handshake = noiseRespond(this.options.secret, SESSION_PROLOGUE, message)
     if (handshake === null) {
       this.end(CLOSE.malformed, 'invalid handshake')
       return
@@ -78,17 +78,17 @@ export class RelaySession {
     this.open(handshake.ciphers)
   }
 
-  private byCode(said: Uint8Array): void {
-    const offered = this.o.devices.offered(this.o.now())
+  private handshakeWithCode(payload: Uint8Array): void {
+    const offered = this.options.devices.currentCode(this.options.now())
     if ('refused' in offered) {
       this.end(RELAY_CLOSE.code, offered.refused)
       return
     }
     this.code = offered.code
-    const [session, theirs] = [said.slice(0, SESSION_BYTES), said.slice(SESSION_BYTES)]
+    const [session, peerShare] = [payload.slice(0, SESSION_BYTES), payload.slice(SESSION_BYTES)]
     const channel = new TextEncoder().encode(PAIRING_CHANNEL)
-    const shared = share({ password: offered.code, channel, session, begins: false })
-    const secret = theirs.length === SHARE_BYTES ? shared.finish(theirs) : null
+    const shared = share({ password: offered.code, channel, session, isInitiator: false })
+    const secret = peerShare.length === SHARE_BYTES ? shared.finish(peerShare) : null
     if (secret === null) {
       this.end(CLOSE.malformed, 'invalid handshake')
       return
@@ -100,28 +100,28 @@ export class RelaySession {
   private open(ciphers: Ciphers): void {
     const sealed = new EncryptedChannel({
       ciphers,
-      mostBytes: MAX_CONTROL_MESSAGE_BYTES,
+      maxMessageBytes: MAX_CONTROL_MESSAGE_BYTES,
       send: (record) => this.send(FRAME.data, record),
-      heard: (text) => this.onMessage(text),
-      closed: (code, reason) => {
+      onMessage: (text) => this.onMessage(text),
+      onClose: (code, reason) => {
         // A wrong code yields a different key, so the first record fails to decrypt.
-        const isWrong = code === CLOSE_ABNORMAL && this.code !== null && !this.gotFirstMessage && !this.isOver
-        if (isWrong) this.end(RELAY_CLOSE.code, this.o.devices.missed(this.o.now()))
+        const isWrongCode = code === CLOSE_ABNORMAL && this.code !== null && !this.gotFirstMessage && !this.isEnded
+        if (isWrongCode) this.end(RELAY_CLOSE.code, this.options.devices.recordFailedAttempt(this.options.now()))
         else this.end(code === CLOSE_ABNORMAL ? CLOSE.malformed : code, reason)
       },
     })
-    this.sealed = sealed
+    this.channel = sealed
   }
 
   /** Handles a frame received on this session's channel. */
-  take(kind: number, body: Uint8Array): void {
-    if (kind === FRAME.data) this.sealed?.hear(body)
-    else if (kind === FRAME.end) this.gone()
+  handleFrame(kind: number, body: Uint8Array): void {
+    if (kind === FRAME.data) this.channel?.receive(body)
+    else if (kind === FRAME.end) this.closeSilently()
   }
 
   private onMessage(text: string): void {
-    if (this.entered !== null) {
-      this.entered.hear(text)
+    if (this.handlers !== null) {
+      this.handlers.receive(text)
       return
     }
     if (this.gotFirstMessage) return
@@ -129,36 +129,36 @@ export class RelaySession {
     clearTimeout(this.firstMessageTimer)
     const request = text.length > MAX_FIRST_MESSAGE_BYTES ? null : readPairingRequest(text)
     if (request !== null) void this.pair({ ...request, code: this.code ?? request.code })
-    else if (this.code === null) this.enter(text)
-    else this.sealed!.close(CLOSE.malformed, 'a pairing request must be JSON with code and name')
+    else if (this.code === null) this.attach(text)
+    else this.channel!.close(CLOSE.malformed, 'a pairing request must be JSON with code and name')
   }
 
   private async pair(request: Parameters<Devices['pair']>[0]): Promise<void> {
-    const { devices, now, name, secret } = this.o
+    const { devices, now, name, secret } = this.options
     try {
       const reply: PairingReply = await devices.pair(request, now())
-      this.sealed!.send(JSON.stringify({ ...reply, agent: name, key: keyText(publicOf(secret)) }))
-      this.sealed!.close(CLOSE_NORMAL, '')
+      this.channel!.send(JSON.stringify({ ...reply, agent: name, key: encodeKey(publicKeyOf(secret)) }))
+      this.channel!.close(CLOSE_NORMAL, '')
     } catch (error) {
       if (!(error instanceof CommandError)) throw error
-      this.sealed!.close(CLOSE.busy, error.message)
+      this.channel!.close(CLOSE.busy, error.message)
     }
   }
 
-  private enter(token: string): void {
-    const holder = this.o.devices.find(token)
-    const sealed = this.sealed!
-    if (holder === null) {
+  private attach(token: string): void {
+    const principal = this.options.devices.find(token)
+    const sealed = this.channel!
+    if (principal === null) {
       sealed.close(CLOSE.unauthorized, 'this device is not paired')
       return
     }
-    this.entered = this.o.enter(holder, {
+    this.handlers = this.options.attach(principal, {
       send: (text) => {
-        if (sealed.unread > MAX_BUFFERED_BYTES) this.end(CLOSE.busy, 'send buffer limit exceeded')
+        if (sealed.bufferedAmount > MAX_BUFFERED_BYTES) this.end(CLOSE.busy, 'send buffer limit exceeded')
         else sealed.send(text)
       },
-      get unread() {
-        return sealed.unread
+      get bufferedAmount() {
+        return sealed.bufferedAmount
       },
       close: (code, reason) => sealed.close(code, reason),
     })
@@ -166,17 +166,17 @@ export class RelaySession {
 
   /** Sends an end frame and closes the session. */
   private end(code: number, reason: string): void {
-    if (this.isOver) return
+    if (this.isEnded) return
     this.send(FRAME.end, encodeEnd(code, reason))
-    this.gone()
+    this.closeSilently()
   }
 
   /** Closes the session without notifying the client. */
-  gone(): void {
-    if (this.isOver) return
-    this.isOver = true
+  closeSilently(): void {
+    if (this.isEnded) return
+    this.isEnded = true
     clearTimeout(this.firstMessageTimer)
-    this.sealed?.broken()
-    this.entered?.closed()
+    this.channel?.abort()
+    this.handlers?.onClose()
   }
 }

@@ -8,7 +8,7 @@ import { CommandError } from './auth/command-error.ts'
 const TTL_MS = 3600_000
 const MAX_ENTRIES = 10_000
 
-type CacheEntry<T> = { readonly sum: string; readonly atMs: number; readonly answer: Promise<T> }
+type CacheEntry<T> = { readonly requestHash: string; readonly atMs: number; readonly result: Promise<T> }
 
 export class IdempotencyCache<T> {
   private readonly entries = new Map<string, CacheEntry<T>>()
@@ -21,11 +21,11 @@ export class IdempotencyCache<T> {
    * Returns the cached result for `key`, or calls `execute` and caches its result. Rejects if the key was
    * used before with a different `request`.
    */
-  once(key: string, request: string, nowMs: number, execute: () => Promise<T>): Promise<T> {
-    const sum = createHash('sha256').update(request).digest('base64')
+  runOnce(key: string, request: string, nowMs: number, execute: () => Promise<T>): Promise<T> {
+    const requestHash = createHash('sha256').update(request).digest('base64')
     const known = this.entries.get(key)
     if (known !== undefined && nowMs - known.atMs < TTL_MS) {
-      if (known.sum === sum) return known.answer
+      if (known.requestHash === requestHash) return known.result
       return Promise.reject(new CommandError('malformed', 'key: already used for a different command'))
     }
     this.entries.delete(key)
@@ -34,8 +34,8 @@ export class IdempotencyCache<T> {
       if (this.entries.size < MAX_ENTRIES && nowMs - atMs < TTL_MS) break
       this.entries.delete(old)
     }
-    const answer = execute()
-    this.entries.set(key, { sum, atMs: nowMs, answer })
-    return answer
+    const result = execute()
+    this.entries.set(key, { requestHash, atMs: nowMs, result })
+    return result
   }
 }

@@ -56,29 +56,29 @@ function fakeAgent(): ControlledAgent & { runs: string[] } {
   }
 }
 
-async function open(t: TestContext, secure: ControlOptions['secure'] = null) {
+async function open(t: TestContext, enableTls: ControlOptions['enableTls'] = null) {
   const agent = fakeAgent()
   const bugs: string[] = []
   const clock = { now: 1000 }
-  const kept: (readonly StoredDevice[])[] = []
+  const saved: (readonly StoredDevice[])[] = []
   const devices = new Devices({
-    known: [],
-    save: async (all) => void kept.push(all),
-    note: () => {},
+    stored: [],
+    save: async (all) => void saved.push(all),
+    onChange: () => {},
   })
   const server = new ControlServer({
     cluster: null,
     devices,
-    reached: () => ({ origins: ['http://192.0.2.1:5550'], local: false, relay: null }),
-    offered: () => {},
-    push: { key: async () => 'key', begin: async () => {}, end: async () => {}, test: async () => {} },
-    ...{ agent, access: new Access(TOKEN, [], devices), now: () => clock.now, secure },
-    get: async (path) => (path === '/livez' ? { code: 200, text: 'ok\n' } : null),
-    bug: (_error, command) => bugs.push(command),
+    webUiAddresses: () => ({ origins: ['http://192.0.2.1:5550'], local: false, relay: null }),
+    onCodeIssued: () => {},
+    push: { publicKey: async () => 'key', subscribe: async () => {}, unsubscribe: async () => {}, test: async () => {} },
+    ...{ agent, access: new Access(TOKEN, [], devices), now: () => clock.now, enableTls },
+    handleGet: async (path) => (path === '/livez' ? { code: 200, text: 'ok\n' } : null),
+    onInternalError: (_error, command) => bugs.push(command),
   })
   const port = await server.listen('127.0.0.1', 0)
   t.after(() => server.stop())
-  return { agent, bugs, clock, kept, port }
+  return { agent, bugs, clock, kept: saved, port }
 }
 
 const connect = (port: number, token = TOKEN): WebSocket =>
@@ -101,12 +101,12 @@ function messageReader(socket: WebSocket): () => Promise<FromAgent> {
   }
 }
 
-type Got = { code: number; headers: Record<string, string | string[] | undefined>; text: string }
+type HttpResult = { code: number; headers: Record<string, string | string[] | undefined>; text: string }
 
-async function get(port: number, path: string, headers: Record<string, string> = {}): Promise<Got> {
-  const asked = request({ host: '127.0.0.1', port, path, headers })
-  asked.end()
-  const [response] = await once(asked, 'response')
+async function get(port: number, path: string, headers: Record<string, string> = {}): Promise<HttpResult> {
+  const requestInfo = request({ host: '127.0.0.1', port, path, headers })
+  requestInfo.end()
+  const [response] = await once(requestInfo, 'response')
   let text = ''
   for await (const bytes of response) text += bytes
   return { code: response.statusCode, headers: response.headers, text }
@@ -188,11 +188,11 @@ test('runs a command once when it is resent with the same key on another connect
   assert.deepEqual(agent.runs, ['remove'])
 })
 
-async function runTorrentCommand(port: number, asked: object, token = TOKEN): Promise<unknown> {
+async function runTorrentCommand(port: number, requestInfo: object, token = TOKEN): Promise<unknown> {
   const socket = connect(port, token)
   const next = messageReader(socket)
   await next()
-  socket.send(JSON.stringify({ id: 1, torrent: HASH, ...asked }))
+  socket.send(JSON.stringify({ id: 1, torrent: HASH, ...requestInfo }))
   const reply = (await next()) as Extract<Reply, { result: unknown }>
   socket.close()
   return reply.result
@@ -242,9 +242,9 @@ test('with a certificate, redirects remote clients to HTTPS and rejects their pl
     )
     return () => server.closeAllConnections()
   })
-  const answer = await fetch(`http://127.0.0.1:${port}/a?b`, { redirect: 'manual' })
-  assert.equal(answer.status, 308)
-  assert.equal(answer.headers.get('location'), `https://127.0.0.1:${port}/a?b`)
+  const fileResponse = await fetch(`http://127.0.0.1:${port}/a?b`, { redirect: 'manual' })
+  assert.equal(fileResponse.status, 308)
+  assert.equal(fileResponse.headers.get('location'), `https://127.0.0.1:${port}/a?b`)
   const socket = connect(port)
   await once(socket, 'error')
 })
@@ -265,15 +265,15 @@ const offered = async (port: number, token = TOKEN): Promise<string> =>
 
 async function redeem(port: number, code: string, more: object = {}): Promise<PairingReply> {
   const body = JSON.stringify({ code, name: 'Phone', ...more })
-  const answer = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, { method: 'POST', body })
-  return (await answer.json()) as PairingReply
+  const fileResponse = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, { method: 'POST', body })
+  return (await fileResponse.json()) as PairingReply
 }
 
-const paired = async (port: number, by = TOKEN): Promise<{ token: string; name: string }> =>
-  (await redeem(port, await offered(port, by))) as { token: string; name: string }
+const paired = async (port: number, issuerToken = TOKEN): Promise<{ token: string; name: string }> =>
+  (await redeem(port, await offered(port, issuerToken))) as { token: string; name: string }
 
 test('a pairing code pairs one device once, and the token is not stored', async (t) => {
-  const { port, kept } = await open(t)
+  const { port, kept: saved } = await open(t)
   const code = await offered(port)
   // Enter the code as a user might type it: grouped and in lowercase.
   const phone = (await redeem(port, formatPairingCode(code).toLowerCase())) as { token: string; name: string }
@@ -281,10 +281,10 @@ test('a pairing code pairs one device once, and the token is not stored', async 
   assert.deepEqual(await redeem(port, code), { refused: 'used' })
   const { devices } = await ask<{ devices: DeviceRow[] }>(port, { command: 'devices' }, phone.token)
   assert.deepEqual(
-    devices.map(({ name, own, connected }) => ({ name, own, connected })),
-    [{ name: 'Phone', own: true, connected: true }],
+    devices.map(({ name, current, connected: connectionCount }) => ({ name, own: current, connectionCount })),
+    [{ name: 'Phone', own: true, connectionCount: true }],
   )
-  assert.ok(!JSON.stringify(kept).includes(phone.token))
+  assert.ok(!JSON.stringify(saved).includes(phone.token))
   // Pairing again with an existing token keeps the same device.
   assert.deepEqual(await redeem(port, await offered(port), { token: phone.token }), phone)
   assert.equal((await paired(port)).name, 'Phone 2')
@@ -293,9 +293,9 @@ test('a pairing code pairs one device once, and the token is not stored', async 
 test('a pairing code expires after two minutes or five wrong attempts', async (t) => {
   const { port, clock } = await open(t)
   assert.deepEqual(await redeem(port, '00000000'), { refused: 'wrong' })
-  const late = await offered(port)
+  const expired = await offered(port)
   clock.now += 2 * 60_000
-  assert.deepEqual(await redeem(port, late), { refused: 'late' })
+  assert.deepEqual(await redeem(port, expired), { refused: 'late' })
   const code = await offered(port)
   for (let i = 0; i < 5; i++) assert.deepEqual(await redeem(port, 'WRONGWRONG'), { refused: 'wrong' })
   assert.deepEqual(await redeem(port, code), { refused: 'tries' })
@@ -303,11 +303,11 @@ test('a pairing code expires after two minutes or five wrong attempts', async (t
 })
 
 test('revoking a device immediately ends its connections, media URLs and the devices it paired', async (t) => {
-  const { port, kept } = await open(t)
+  const { port, kept: saved } = await open(t)
   const phone = await paired(port)
   const thief = await paired(port, phone.token)
   const other = await paired(port)
-  const left = await offered(port, thief.token)
+  const onDisconnect = await offered(port, thief.token)
   const media = await mediaOf(port, 0, thief.token)
   assert.equal((await get(port, media.path)).code, 200)
   const sockets = [phone, thief].map(({ token }) => connect(port, token))
@@ -317,11 +317,11 @@ test('revoking a device immediately ends its connections, media URLs and the dev
   assert.deepEqual(revoked, ['Phone', 'Phone 2'])
   for (const [{ code }] of await closed) assert.equal(code, CLOSE.unauthorized)
   assert.equal((await get(port, media.path)).code, 403)
-  assert.deepEqual(await redeem(port, left), { refused: 'wrong' })
+  assert.deepEqual(await redeem(port, onDisconnect), { refused: 'wrong' })
   const [{ code }] = await once(connect(port, thief.token), 'close')
   assert.equal(code, CLOSE.unauthorized)
   assert.deepEqual(
-    kept.at(-1)!.map(({ name }) => name),
+    saved.at(-1)!.map(({ name }) => name),
     [other.name],
   )
 })
@@ -329,10 +329,10 @@ test('revoking a device immediately ends its connections, media URLs and the dev
 test('rejects cross-origin pairing requests without consuming the code', async (t) => {
   const { port } = await open(t)
   const code = await offered(port)
-  const answer = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, {
+  const fileResponse = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, {
     ...{ method: 'POST', headers: { origin: 'http://evil.example' } },
     body: JSON.stringify({ code, name: '' }),
   })
-  assert.equal(answer.status, 403)
+  assert.equal(fileResponse.status, 403)
   assert.ok('token' in (await redeem(port, code)))
 })

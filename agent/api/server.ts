@@ -21,7 +21,7 @@ import { WebUiFiles } from '../../pwa/files.ts'
 import type { Access } from './auth/access.ts'
 import type { ControlledAgent, PushApi } from './agent.ts'
 import { IdempotencyCache } from './result-cache.ts'
-import { type ClusterRelay, isProxiedCall, sendConnectError } from './cluster-proxy.ts'
+import { type ClusterProxy, isProxiedCall, sendConnectError } from './cluster-proxy.ts'
 import type { Devices, Principal } from './auth/devices.ts'
 import { DATA_SAVER_INTERVAL_MS, Feed } from './feed.ts'
 import { Media } from './media.ts'
@@ -53,26 +53,26 @@ export type ControlOptions = {
   readonly devices: Devices
   readonly push: PushApi
   /** Returns the addresses at which the web UI is reachable, for a `PairingOffer`. */
-  readonly reached: () => Omit<PairingOffer, 'code' | 'expiresAt'>
+  readonly webUiAddresses: () => Omit<PairingOffer, 'code' | 'expiresAt'>
   /** Called when a pairing code has been issued. */
-  readonly offered: (code: string) => void
+  readonly onCodeIssued: (code: string) => void
   /** Handles other GET paths (probes, metrics). Resolves to null if the path is unknown. */
-  readonly get: (path: string) => Promise<ControlResponse | null>
+  readonly handleGet: (path: string) => Promise<ControlResponse | null>
   readonly now: () => number
   /** Proxy to the local tracker cluster, or null if there is none. */
-  readonly cluster: ClusterRelay | null
+  readonly cluster: ClusterProxy | null
   /**
    * Enables TLS on the server's port and returns a function that closes all connections. Null disables TLS.
    */
-  readonly secure: ((server: Server) => () => void) | null
+  readonly enableTls: ((server: Server) => () => void) | null
   /** Reports an unexpected exception thrown by a command or request. */
-  readonly bug: (error: unknown, command: string) => void
+  readonly onInternalError: (error: unknown, command: string) => void
 }
 
-export type ConnectionHandlers = { hear(text: string): void; closed(): void }
+export type ConnectionHandlers = { receive(text: string): void; onClose(): void }
 
 export class ControlServer {
-  private readonly o: ControlOptions
+  private readonly options: ControlOptions
   private readonly http: Server
   private readonly webSockets = new WebSocketServer({
     noServer: true,
@@ -85,25 +85,25 @@ export class ControlServer {
   private readonly rejectingServer = new WebSocketServer({
     ...{ noServer: true, clientTracking: false, maxPayload: 1024, handleProtocols: () => PROTOCOL },
   })
-  private readonly connections = new Map<WebSocket, { answeredPing: boolean }>()
+  private readonly connections = new Map<WebSocket, { gotPong: boolean }>()
   private readonly feed: Feed
-  private readonly sparingFeed: Feed
+  private readonly dataSaverFeed: Feed
   private readonly media: Media
-  private readonly answers = new IdempotencyCache<Result>()
-  private readonly pageFiles = new WebUiFiles()
-  private pinging: NodeJS.Timeout | undefined
+  private readonly resultCache = new IdempotencyCache<Result>()
+  private readonly webUiFiles = new WebUiFiles()
+  private pingTimer: NodeJS.Timeout | undefined
   private readonly closeAllSockets: () => void
 
   constructor(options: ControlOptions) {
-    this.o = options
+    this.options = options
     this.feed = new Feed(options.agent)
-    this.sparingFeed = new Feed(options.agent, DATA_SAVER_INTERVAL_MS)
+    this.dataSaverFeed = new Feed(options.agent, DATA_SAVER_INTERVAL_MS)
     this.media = new Media(options.agent, options.access, options.now)
-    this.http = createServer((request, response) => void this.request(request, response))
+    this.http = createServer((request, response) => void this.handleRequest(request, response))
     this.http.maxConnections = MAX_CONNECTIONS
     this.http.headersTimeout = 10_000
     this.http.requestTimeout = 10_000
-    this.closeAllSockets = options.secure?.(this.http) ?? (() => this.http.closeAllConnections())
+    this.closeAllSockets = options.enableTls?.(this.http) ?? (() => this.http.closeAllConnections())
     this.http.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head))
   }
 
@@ -113,19 +113,19 @@ export class ControlServer {
       this.http.once('error', reject)
       this.http.listen(port, host, () => {
         this.http.off('error', reject)
-        this.pinging = setInterval(() => this.ping(), PING_MS)
+        this.pingTimer = setInterval(() => this.ping(), PING_MS)
         resolve((this.http.address() as AddressInfo).port)
       })
     })
   }
 
   /** Number of open control WebSockets. */
-  get connected(): number {
+  get connectionCount(): number {
     return this.connections.size
   }
 
   async stop(): Promise<void> {
-    clearInterval(this.pinging)
+    clearInterval(this.pingTimer)
     const closed = new Promise((resolve) => this.http.close(resolve))
     for (const webSocket of this.connections.keys())
       closeWebSocket(webSocket, CLOSE.stopping, 'the agent is shutting down')
@@ -136,14 +136,14 @@ export class ControlServer {
     clearTimeout(timeout)
   }
 
-  private async request(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  private async handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { method = '', headers, url = '' } = request
     response.setHeader('x-content-type-options', 'nosniff')
     const respond = ({ code, text, type = 'text/plain; charset=utf-8' }: ControlResponse): void => {
       response.writeHead(code, { 'content-type': type })
       response.end(method === 'HEAD' ? undefined : text)
     }
-    const rejection = this.o.access.strange(headers.host, headers.origin)
+    const rejection = this.options.access.checkOrigin(headers.host, headers.origin)
     if (rejection !== null) return respond({ code: 403, text: `${rejection}\n` })
     if (this.isRemotePlaintext(request)) {
       response.setHeader('location', `https://${headers.host}${url}`)
@@ -153,21 +153,21 @@ export class ControlServer {
     const pairs = method === 'POST' && url === PAIRING_PATH
     if (!pairs && method !== 'GET' && method !== 'HEAD') return respond({ code: 405, text: 'GET only\n' })
     try {
-      if (pairs) return respond(await handlePairingRequest(request, this.o.devices, this.o.now()))
-      if (await this.media.answer(request, response)) return
+      if (pairs) return respond(await handlePairingRequest(request, this.options.devices, this.options.now()))
+      if (await this.media.handleRequest(request, response)) return
       if (this.serveWebUi(request, response)) return
-      respond((await this.o.get(url.split('?')[0]!)) ?? { code: 404, text: 'not found\n' })
+      respond((await this.options.handleGet(url.split('?')[0]!)) ?? { code: 404, text: 'not found\n' })
     } catch (error) {
-      this.o.bug(error, `GET ${url.split('?')[0]}`)
+      this.options.onInternalError(error, `GET ${url.split('?')[0]}`)
       if (response.headersSent) response.destroy()
       else respond({ code: 500, text: 'internal error; see the agent log\n' })
     }
   }
 
   private async callCluster(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const { access, cluster } = this.o
-    const holder = access.bearer(request.headers.authorization)
-    if (holder === null)
+    const { access, cluster } = this.options
+    const principal = access.authenticateBearer(request.headers.authorization)
+    if (principal === null)
       return sendConnectError(
         response,
         401,
@@ -177,21 +177,21 @@ export class ControlServer {
     if (cluster === null)
       return sendConnectError(response, 404, 'unimplemented', 'this agent has no local tracker cluster')
     const revoked = (): void => void response.destroy()
-    holder.revoked.addEventListener('abort', revoked)
-    await cluster.answer(request, response).catch((error: Error) => response.destroy(error))
-    holder.revoked.removeEventListener('abort', revoked)
+    principal.revoked.addEventListener('abort', revoked)
+    await cluster.proxyCall(request, response).catch((error: Error) => response.destroy(error))
+    principal.revoked.removeEventListener('abort', revoked)
   }
 
   /** Serves a web UI file. Returns false if the path is not part of the web UI. */
   private serveWebUi({ method, headers, url = '' }: IncomingMessage, response: ServerResponse): boolean {
-    const asked = {
+    const requestInfo = {
       encoding: String(headers['accept-encoding'] ?? ''),
       etag: headers['if-none-match'] ?? '',
     }
-    const answer = this.pageFiles.answer(url.split('?')[0]!, asked)
-    if (answer === null) return false
-    response.writeHead(answer.code, answer.headers)
-    response.end(method === 'HEAD' ? undefined : answer.body)
+    const fileResponse = this.webUiFiles.answer(url.split('?')[0]!, requestInfo)
+    if (fileResponse === null) return false
+    response.writeHead(fileResponse.code, fileResponse.headers)
+    response.end(method === 'HEAD' ? undefined : fileResponse.body)
     return true
   }
 
@@ -199,18 +199,18 @@ export class ControlServer {
   private isRemotePlaintext({ socket }: IncomingMessage): boolean {
     const { remoteAddress = '', localAddress } = socket
     const isHere = remoteAddress === localAddress || LOOPBACK.test(remoteAddress)
-    return this.o.secure !== null && !('encrypted' in socket) && !isHere
+    return this.options.enableTls !== null && !('encrypted' in socket) && !isHere
   }
 
   private upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     const { headers, url } = request
     socket.on('error', () => socket.destroy())
-    const { access } = this.o
+    const { access } = this.options
     const rejection =
-      access.strange(headers.host, headers.origin) ??
+      access.checkOrigin(headers.host, headers.origin) ??
       (this.isRemotePlaintext(request) ? TLS_REQUIRED_MESSAGE : null)
-    if (rejection === null && url === RELAY_PATH && this.o.cluster !== null) {
-      this.proxyToRelay(this.o.cluster, request, socket, head)
+    if (rejection === null && url === RELAY_PATH && this.options.cluster !== null) {
+      this.proxyToRelay(this.options.cluster, request, socket, head)
       return
     }
     if (rejection !== null || url !== CONTROL_PATH) {
@@ -221,9 +221,9 @@ export class ControlServer {
       socket.end(`HTTP/1.1 ${code}\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n${text}\n`)
       return
     }
-    const holder = access.holder(headers['sec-websocket-protocol'])
+    const principal = access.authenticateWebSocket(headers['sec-websocket-protocol'])
     const [code, reason] =
-      holder === null
+      principal === null
         ? [CLOSE.unauthorized, 'invalid token; pair this device with skep agent pair']
         : this.connections.size >= MAX_WEBSOCKETS
           ? [CLOSE.busy, `too many connections (limit ${MAX_WEBSOCKETS})`]
@@ -232,48 +232,48 @@ export class ControlServer {
     const server = code === null ? this.webSockets : this.rejectingServer
     server.handleUpgrade(request, socket, head, (webSocket) => {
       webSocket.on('error', () => webSocket.terminate())
-      if (code === null) this.open(webSocket, holder!, socket)
+      if (code === null) this.open(webSocket, principal!, socket)
       else closeWebSocket(webSocket, code, reason)
     })
   }
 
   /** Proxies a web UI connection to another agent that is connected to the local cluster's relay. */
-  private proxyToRelay(cluster: ClusterRelay, request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    const holder = this.o.access.holder(request.headers['sec-websocket-protocol'], WEB_UI_PROTOCOL)
-    if (holder === null) {
+  private proxyToRelay(cluster: ClusterProxy, request: IncomingMessage, socket: Duplex, head: Buffer): void {
+    const principal = this.options.access.authenticateWebSocket(request.headers['sec-websocket-protocol'], WEB_UI_PROTOCOL)
+    if (principal === null) {
       socket.end('HTTP/1.1 401 Unauthorized\r\nconnection: close\r\n\r\n')
       return
     }
     const revoked = (): void => void socket.destroy()
-    holder.revoked.addEventListener('abort', revoked)
-    socket.once('close', () => holder.revoked.removeEventListener('abort', revoked))
-    cluster.handOn(request, socket, head)
+    principal.revoked.addEventListener('abort', revoked)
+    socket.once('close', () => principal.revoked.removeEventListener('abort', revoked))
+    cluster.proxyWebSocket(request, socket, head)
   }
 
-  private open(webSocket: WebSocket, holder: Principal, socket: Duplex): void {
-    const handlers = this.enter(holder, {
+  private open(webSocket: WebSocket, principal: Principal, socket: Duplex): void {
+    const handlers = this.attach(principal, {
       send: (text: string) => {
         if (webSocket.bufferedAmount > MAX_BUFFERED_BYTES) webSocket.terminate()
         else webSocket.send(text)
       },
-      get unread() {
+      get bufferedAmount() {
         return webSocket.bufferedAmount
       },
       close: (code: number, reason: string) => closeWebSocket(webSocket, code, reason),
     })
-    const connected = { answeredPing: true }
+    const connected = { gotPong: true }
     this.connections.set(webSocket, connected)
     webSocket.on('message', (data: RawData, binary) => {
       if (binary) closeWebSocket(webSocket, CLOSE.malformed, 'binary messages are not supported')
-      else if (webSocket.readyState === webSocket.OPEN) handlers.hear(String(data))
+      else if (webSocket.readyState === webSocket.OPEN) handlers.receive(String(data))
     })
     // Any bytes count as a pong, which may be queued behind the slow upload of a large .torrent file.
     socket.on('data', () => {
-      connected.answeredPing = true
+      connected.gotPong = true
     })
     webSocket.once('close', () => {
       this.connections.delete(webSocket)
-      handlers.closed()
+      handlers.onClose()
     })
   }
 
@@ -281,49 +281,49 @@ export class ControlServer {
    * Attaches an authenticated connection, either direct or through a cluster's relay. Returns its message and
    * close handlers.
    */
-  enter(holder: Principal, socket: Socket, isRelayed = false): ConnectionHandlers {
-    const { agent, devices, push, now, bug } = this.o
+  attach(principal: Principal, socket: Socket, isRelayed = false): ConnectionHandlers {
+    const { agent, devices, push, now, onInternalError } = this.options
     const media = (infoHash: string, file: number): MediaPlaced => {
       if (isRelayed)
         throw new CommandError('impossible', 'media URLs are not available through the relay; use `read`')
-      return this.media.urlOf(infoHash, file, holder)
+      return this.media.urlOf(infoHash, file, principal)
     }
     const deviceApi: DeviceApi = {
-      offer: () => this.offer(holder),
-      rows: () => devices.rows(holder),
+      offer: () => this.offer(principal),
+      rows: () => devices.rows(principal),
       revoke: (device) => devices.revoke(device),
     }
-    const { feed, sparingFeed, answers } = this
-    const page = new ControlConnection({
-      ...{ socket, agent, feed, answers, media, devices: deviceApi, now, bug },
-      ...{ push, sparingFeed, device: holder.device },
+    const { feed, dataSaverFeed, resultCache } = this
+    const webUi = new ControlConnection({
+      ...{ socket, agent, feed, resultCache, media, devices: deviceApi, now, onInternalError },
+      ...{ push, dataSaverFeed, device: principal.device },
       read: (wanted, signal) => this.media.read(wanted, signal),
     })
     const revoked = (): void => socket.close(CLOSE.unauthorized, 'this device was revoked')
-    holder.revoked.addEventListener('abort', revoked)
-    const left = devices.connected(holder, now)
+    principal.revoked.addEventListener('abort', revoked)
+    const onDisconnect = devices.trackConnection(principal, now)
     return {
-      hear: (text) => page.hear(text),
-      closed: () => {
-        holder.revoked.removeEventListener('abort', revoked)
-        left()
-        page.closed()
+      receive: (text) => webUi.receive(text),
+      onClose: () => {
+        principal.revoked.removeEventListener('abort', revoked)
+        onDisconnect()
+        webUi.onClose()
       },
     }
   }
 
   /** Issues a pairing code on behalf of the given user or device. */
-  offer(holder: Principal): PairingOffer {
-    const issued = this.o.devices.begin(holder, this.o.now())
-    this.o.offered(issued.code)
-    return { ...issued, ...this.o.reached() }
+  offer(principal: Principal): PairingOffer {
+    const issued = this.options.devices.issueCode(principal, this.options.now())
+    this.options.onCodeIssued(issued.code)
+    return { ...issued, ...this.options.webUiAddresses() }
   }
 
   private ping(): void {
     for (const [webSocket, connected] of this.connections)
-      if (!connected.answeredPing) webSocket.terminate()
+      if (!connected.gotPong) webSocket.terminate()
       else {
-        connected.answeredPing = false
+        connected.gotPong = false
         webSocket.ping()
       }
   }

@@ -10,43 +10,43 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { agent, folder } from '../whole.case.ts'
-import { ADDING_CALLS } from './add.ts'
-import type { Link } from './connection.ts'
+import { ADD_COMMANDS } from './add.ts'
+import type { AgentClient } from './connection.ts'
 
 const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 const magnet = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}`
 
-async function run(link: Link, name: string, options: Record<string, unknown>, ...words: string[]) {
+async function run(link: AgentClient, name: string, options: Record<string, unknown>, ...args: string[]) {
   const [out, errors]: [string[], string[]] = [[], []]
   const { signal } = new AbortController()
   const print = (line: string): void => void out.push(line)
-  const note = (line: string): void => void errors.push(line)
-  const asked = { link, json: options.json === true, options, print, note, signal }
-  const code = await ADDING_CALLS.find((call) => call.name === name)!.run(asked, ...words)
+  const printStatus = (line: string): void => void errors.push(line)
+  const context = { link, json: options.json === true, options, print, printStatus, signal }
+  const code = await ADD_COMMANDS.find((subcommand) => subcommand.name === name)!.run(context, ...args)
   return { code, out, errors }
 }
 
 test('add continues after an invalid source and reports every result', async (t) => {
-  const home = await folder(t)
-  const { link } = await agent(home)
-  const [missing, broken, list] = [join(home, 'missing'), join(home, 'b.torrent'), join(home, 'c.magnet')]
+  const baseDir = await folder(t)
+  const { link } = await agent(baseDir)
+  const [missing, broken, list] = [join(baseDir, 'missing'), join(baseDir, 'b.torrent'), join(baseDir, 'c.magnet')]
   await writeFile(broken, 'junk')
   await writeFile(list, `${magnet('4')}\n`)
   const pasted = `${magnet('2')}\nmagnet:?dn=x\n${'3'.repeat(40)}`
-  const words = [magnet('1'), missing, pasted, broken, 'http://127.0.0.1:1/a?key=secret', list]
-  const { code, out, errors } = await run(link, 'add', { json: true }, ...words)
+  const args = [magnet('1'), missing, pasted, broken, 'http://127.0.0.1:1/a?key=secret', list]
+  const { code, out, errors } = await run(link, 'add', { json: true }, ...args)
   const results = out.map((line) => JSON.parse(line)).map((one) => one.infoHash?.[0] ?? one.source)
   assert.deepEqual(results, ['1', missing, '2', 'magnet:?dn=x', '3', broken, 'http://127.0.0.1:1/a', '4'])
   assert.deepEqual([code, errors.length], [USAGE, 4])
-  assert.equal((await link.ask({ command: 'list' })).torrents.length, 4)
+  assert.equal((await link.request({ command: 'list' })).torrents.length, 4)
 })
 
 test('add gives a known torrent its labels, and says that --folder does not move it', async (t) => {
-  const home = await folder(t)
-  const { link } = await agent(home)
+  const baseDir = await folder(t)
+  const { link } = await agent(baseDir)
   await run(link, 'add', { label: ['old'] }, magnet('1'))
-  const other = await run(link, 'add', { label: ['new'], folder: join(home, 'files/other') }, magnet('1'))
-  const [row] = (await link.ask({ command: 'list' })).torrents
+  const other = await run(link, 'add', { label: ['new'], folder: join(baseDir, 'files/other') }, magnet('1'))
+  const [row] = (await link.request({ command: 'list' })).torrents
   assert.deepEqual(row!.labels, ['old', 'new'])
   assert.match(other.errors.join(), /stays in \S+files; .*skep agent move/)
   for (const options of [{}, { folder: row!.folder }])
@@ -54,11 +54,11 @@ test('add gives a known torrent its labels, and says that --folder does not move
 })
 
 test('add --wait waits for the valid sources, also for duplicates, and keeps the exit code', async (t) => {
-  const home = await folder(t)
-  const { link } = await agent(home)
-  const path = join(home, 'files/film')
+  const baseDir = await folder(t)
+  const { link } = await agent(baseDir)
+  const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
-  const { torrent } = await link.ask({ command: 'publish', path })
+  const { torrent } = await link.request({ command: 'publish', path })
   assert.equal((await run(link, 'add', { wait: true }, torrent, torrent)).code, OK)
   const { code, out } = await run(link, 'add', { wait: true }, 'http://127.0.0.1:1/', torrent)
   assert.equal(code, FAILURE)
@@ -66,23 +66,23 @@ test('add --wait waits for the valid sources, also for duplicates, and keeps the
 })
 
 test('add - reads links from standard input', async (t) => {
-  const home = await folder(t)
-  await agent(home)
-  const child = spawn(process.execPath, [SKEP, 'agent', 'add', '-', '--data-dir', join(home, 'data')])
+  const baseDir = await folder(t)
+  await agent(baseDir)
+  const child = spawn(process.execPath, [SKEP, 'agent', 'add', '-', '--data-dir', join(baseDir, 'data')])
   child.stdin.end(`${magnet('1')}\n${magnet('2')}\n`)
   const [out, [code]] = await Promise.all([text(child.stdout), once(child, 'exit')])
   assert.deepEqual([code, out], [OK, `${'1'.repeat(40)}\n${'2'.repeat(40)}\n`])
 })
 
 test('--with-passkeys exports the passkey, and so does --with-tickets, with a warning', async (t) => {
-  const home = await folder(t)
-  const { link } = await agent(home)
-  const path = join(home, 'files/film')
+  const baseDir = await folder(t)
+  const { link } = await agent(baseDir)
+  const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
   const trackers = ['http://127.0.0.1:1/SECRET/announce']
-  const { infoHash } = await link.ask({ command: 'publish', path, trackers })
+  const { infoHash } = await link.request({ command: 'publish', path, trackers })
   const exportWith = (flag: string): Promise<string[]> => {
-    const args = ['agent', 'export', infoHash, '-', flag, '--data-dir', join(home, 'data')]
+    const args = ['agent', 'export', infoHash, '-', flag, '--data-dir', join(baseDir, 'data')]
     const child = spawn(process.execPath, [SKEP, ...args])
     return Promise.all([text(child.stdout), text(child.stderr)])
   }
@@ -94,11 +94,11 @@ test('--with-passkeys exports the passkey, and so does --with-tickets, with a wa
 })
 
 test('export overwrites a different file only with --force', async (t) => {
-  const home = await folder(t)
-  const { link } = await agent(home)
-  const path = join(home, 'files/film')
+  const baseDir = await folder(t)
+  const { link } = await agent(baseDir)
+  const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
-  const { infoHash, torrent } = await link.ask({ command: 'publish', path })
+  const { infoHash, torrent } = await link.request({ command: 'publish', path })
   await assert.rejects(run(link, 'export', {}, infoHash, path), /a different file has this name.*--force/)
   assert.equal(await readFile(path, 'utf8'), 'film')
   for (const options of [{ force: true }, {}])

@@ -16,8 +16,8 @@ import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import { counted } from '@skep/wire/format.ts'
 import { AgentError } from './connection.ts'
-import { namedTorrent } from './selectors.ts'
-import { type Call, type CallContext, pathFor, printJson } from './subcommand.ts'
+import { selectTorrent } from './selectors.ts'
+import { type Subcommand, type CommandContext, pathFor, printJson } from './subcommand.ts'
 import { waitFor } from './watch.ts'
 
 /** Delay before hashing progress is first printed, in milliseconds. */
@@ -30,11 +30,11 @@ const WITH_PASSKEYS = [
   'Include all tracker URLs, web seeds and comments. Anyone who gets them can use your passkey.',
 ] as const
 
-export const ADDING_CALLS: readonly Call[] = [
+export const ADD_COMMANDS: readonly Subcommand[] = [
   {
     name: 'add',
     summary: 'Download torrents, then seed them.',
-    words: [
+    positionals: [
       [
         '<magnet|file|url...>',
         'magnet links, info-hashes, URLs, .torrent or .magnet files; - is standard input',
@@ -58,7 +58,7 @@ export const ADDING_CALLS: readonly Call[] = [
   {
     name: 'publish',
     summary: 'Create a torrent from a file or directory, and seed it.',
-    words: [['<path>', "on the agent's machine, inside --download-dir or a --share-dir"]],
+    positionals: [['<path>', "on the agent's machine, inside --download-dir or a --share-dir"]],
     options: [
       ['--name <name>', 'Torrent name. Default: the name of the file or directory.'],
       ['--tracker <url...>', "Tracker to use instead of the agent's trackers."],
@@ -73,7 +73,7 @@ export const ADDING_CALLS: readonly Call[] = [
   {
     name: 'export',
     summary: 'Write a .torrent file and print the magnet link.',
-    words: [
+    positionals: [
       ['<torrent>', 'info-hash, info-hash prefix or name'],
       ['[file]', 'output file (default: NAME.torrent); - is standard output'],
     ],
@@ -149,8 +149,8 @@ async function readBounded(stream: Readable): Promise<Buffer> {
 }
 
 /** Adds every input, also after a failure. The exit code is that of the first failure. */
-async function add(context: CallContext, ...args: string[]): Promise<number> {
-  const { json, print, note, options, signal } = context
+async function add(context: CommandContext, ...args: string[]): Promise<number> {
+  const { json, print, printStatus, options, signal } = context
   const added = new Set<string>()
   let code = OK
   for (const arg of args)
@@ -159,27 +159,27 @@ async function add(context: CallContext, ...args: string[]): Promise<number> {
       const result = source instanceof AgentError ? source : await addSource(context, source)
       if (result instanceof AgentError) {
         if (code === OK) code = result.exitCode
-        note(`${sanitizeForTerminal(label)}: ${sanitizeForTerminal(result.message)}`)
+        printStatus(`${sanitizeForTerminal(label)}: ${sanitizeForTerminal(result.message)}`)
         if (json) print(JSON.stringify({ source: label, error: result.message }))
         continue
       }
       const { infoHash, name, known, metadataAdded, staysIn } = result
-      const remark = metadataAdded ? ' (metadata added to its magnet link)' : known ? ' (already added)' : ''
+      const suffix = metadataAdded ? ' (metadata added to its magnet link)' : known ? ' (already added)' : ''
       added.add(infoHash)
-      print(json ? JSON.stringify(result) : `${infoHash}  ${sanitizeForTerminal(name)}${remark}`.trimEnd())
+      print(json ? JSON.stringify(result) : `${infoHash}  ${sanitizeForTerminal(name)}${suffix}`.trimEnd())
       if (staysIn !== undefined)
-        note(
+        printStatus(
           `${infoHash} stays in ${sanitizeForTerminal(staysIn)}; to change its folder, use skep agent move`,
         )
     }
-  const waited = options.wait === true && added.size > 0 ? await waitFor(context, [...added]) : OK
-  return code === OK ? waited : code
+  const waitExitCode = options.wait === true && added.size > 0 ? await waitFor(context, [...added]) : OK
+  return code === OK ? waitExitCode : code
 }
 
-async function addSource(context: CallContext, source: Source): Promise<Added | AgentError> {
+async function addSource(context: CommandContext, source: Source): Promise<Added | AgentError> {
   const { folder, tracker, label, paused, choose, sequential, overwrite } = context.options
   return await context.link
-    .ask({
+    .request({
       command: 'add',
       source,
       start: paused === true ? 'paused' : choose === true ? 'metadata' : 'now',
@@ -192,8 +192,8 @@ async function addSource(context: CallContext, source: Source): Promise<Added | 
     .catch((error: AgentError) => error)
 }
 
-async function publish(context: CallContext, path = ''): Promise<number> {
-  const { link, json, print, note, options } = context
+async function publish(context: CommandContext, path = ''): Promise<number> {
+  const { link, json, print, printStatus, options } = context
   const { name, tracker, version, comment, pieceLength } = options
   const pieceLengthBytes = pieceLength === undefined ? undefined : parseBytes(String(pieceLength))
   if (pieceLengthBytes === null)
@@ -202,7 +202,7 @@ async function publish(context: CallContext, path = ''): Promise<number> {
     throw new UsageError(`--version ${version}: expected v1, v2 or hybrid`)
   let lastReported = 0
   const startedAt = performance.now()
-  const published = await link.ask(
+  const published = await link.request(
     {
       command: 'publish',
       path: pathFor(context, path),
@@ -214,11 +214,11 @@ async function publish(context: CallContext, path = ''): Promise<number> {
       ...(pieceLengthBytes === undefined ? {} : { pieceLengthBytes }),
       tickets: options.withPasskeys === true,
     },
-    (share) => {
+    (fraction) => {
       // Report progress in steps of 10%, which suits both logs and terminals.
-      if (json || share < lastReported + 0.1 || performance.now() - startedAt < PROGRESS_DELAY_MS) return
-      lastReported = share
-      note(`hashed ${Math.floor(share * 100)} %`)
+      if (json || fraction < lastReported + 0.1 || performance.now() - startedAt < PROGRESS_DELAY_MS) return
+      lastReported = fraction
+      printStatus(`hashed ${Math.floor(fraction * 100)} %`)
     },
   )
   reportLeftOut(context, published)
@@ -227,24 +227,24 @@ async function publish(context: CallContext, path = ''): Promise<number> {
   return OK
 }
 
-function reportLeftOut({ note }: CallContext, { ticketsLeftOut, fieldsLeftOut }: Published | Exported): void {
+function reportLeftOut({ printStatus }: CommandContext, { omittedTrackersCount, omittedFields }: Published | Exported): void {
   const parts = [
-    ...(ticketsLeftOut > 0 ? [counted(ticketsLeftOut, 'tracker URL')] : []),
-    ...fieldsLeftOut.map((field) => (field === 'url-list' ? 'web seeds' : `"${sanitizeForTerminal(field)}"`)),
+    ...(omittedTrackersCount > 0 ? [counted(omittedTrackersCount, 'tracker URL')] : []),
+    ...omittedFields.map((field) => (field === 'url-list' ? 'web seeds' : `"${sanitizeForTerminal(field)}"`)),
   ]
   if (parts.length === 0) return
-  note(`left out or shortened because they can contain your passkey: ${parts.join(', ')}`)
-  note('add --with-passkeys to include them, or let the recipient use their own URL with add --tracker')
+  printStatus(`left out or shortened because they can contain your passkey: ${parts.join(', ')}`)
+  printStatus('add --with-passkeys to include them, or let the recipient use their own URL with add --tracker')
 }
 
 const isVersion = (arg: unknown): arg is 'v1' | 'v2' | 'hybrid' =>
   arg === 'v1' || arg === 'v2' || arg === 'hybrid'
 
-async function exportTorrent(context: CallContext, arg = '', file?: string): Promise<number> {
+async function exportTorrent(context: CommandContext, arg = '', file?: string): Promise<number> {
   const { link, json, print, options } = context
-  const { infoHash } = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents)
-  const tickets = options.withPasskeys === true
-  const exported = await link.ask({ command: 'export', torrent: infoHash, tickets })
+  const { infoHash } = selectTorrent(arg, (await link.request({ command: 'list' })).torrents)
+  const passkeys = options.withPasskeys === true
+  const exported = await link.request({ command: 'export', torrent: infoHash, tickets: passkeys })
   const { name, torrent, magnet } = exported
   reportLeftOut(context, exported)
   const bytes = Buffer.from(torrent, 'base64')
@@ -254,15 +254,15 @@ async function exportTorrent(context: CallContext, arg = '', file?: string): Pro
   }
   const path = file ?? `${fileName(name)}.torrent`
   try {
-    if (!tickets) process.umask(usersUmask)
+    if (!passkeys) process.umask(usersUmask)
     await writeExport(path, bytes, options.force === true)
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
-    const why = {
+    const reasons = {
       EEXIST: 'a different file has this name; name another file, or overwrite it with --force',
       ENOENT: 'no such directory',
     }[code ?? '']
-    throw new AgentError(`${path}: ${why ?? describeFileError(error)}`, IO)
+    throw new AgentError(`${path}: ${reasons ?? describeFileError(error)}`, IO)
   }
   if (json) printJson(context, { ...exported, infoHash, torrent: resolve(path) })
   else print(`${path}\n${magnet}`)

@@ -10,7 +10,7 @@ export class WatchedState {
    * Applies a message. Returns false if a patch was missed; the caller must then request the full state
    * again.
    */
-  take(message: FromAgent): boolean {
+  apply(message: FromAgent): boolean {
     if (message.kind === 'state') {
       this.state = message
       this.torrents.clear()
@@ -30,7 +30,7 @@ export class WatchedState {
   }
 
   /** The current state, or null until the first snapshot arrives. */
-  get listed(): Listed | null {
+  get current(): Listed | null {
     return this.state === null ? null : { agent: this.state.agent, torrents: [...this.torrents.values()] }
   }
 }

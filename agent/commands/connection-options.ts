@@ -8,7 +8,7 @@ import { describeFileError } from '@skep/cli/errors.ts'
 import { NO_PERMISSION, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { trustCaFile } from '@skep/cli/tls/trust.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
-import { AgentError, Link } from './connection.ts'
+import { AgentError, AgentClient } from './connection.ts'
 
 const DATA_DIR = './skep-data/agent'
 /** Files in the agent's data directory that contain the control token and the control address. */
@@ -37,12 +37,12 @@ type ConnectionOptions = {
 }
 
 /** Connects to the agent that the options select. Rejects with a `UsageError` or an `AgentError`. */
-export async function linkTo(command: Command, environment: NodeJS.ProcessEnv): Promise<Link> {
+export async function connectToAgent(command: Command, environment: NodeJS.ProcessEnv): Promise<AgentClient> {
   const { agent, ca, dataDir, tokenFile } = command.opts<ConnectionOptions>()
   await trustCaFile(ca ?? null)
   const folder = dataDir ?? (environment.SKEP_AGENT_DATA_DIR || DATA_DIR)
   const address = agent ?? (await read(join(folder, ADDRESS_FILE)).catch(() => `127.0.0.1:${CONTROL_PORT}`))
-  return await Link.open(
+  return await AgentClient.open(
     parseAddress(address),
     await tokenOf(folder, tokenFile, environment.SKEP_AGENT_TOKEN),
   )
@@ -59,20 +59,20 @@ function parseAddress(text: string): string {
 
 async function tokenOf(folder: string, file: string | undefined, variable = ''): Promise<string> {
   const path = file ?? join(folder, TOKEN_FILE)
-  const named = file !== undefined || variable === ''
-  const token = named ? await read(path).catch((error: unknown) => throwTokenError(path, error)) : variable
+  const fromFile = file !== undefined || variable === ''
+  const token = fromFile ? await read(path).catch((error: unknown) => throwTokenError(path, error)) : variable
   if (TOKEN.test(token)) return token
-  throw new UsageError(`${named ? path : 'SKEP_AGENT_TOKEN'} contains no valid token`)
+  throw new UsageError(`${fromFile ? path : 'SKEP_AGENT_TOKEN'} contains no valid token`)
 }
 
 function throwTokenError(path: string, error: unknown): never {
-  const gone = (error as NodeJS.ErrnoException).code === 'ENOENT'
+  const isMissing = (error as NodeJS.ErrnoException).code === 'ENOENT'
   throw new AgentError(
-    gone
+    isMissing
       ? `no agent found: ${path} does not exist; ` +
           'start one with skep agent or skep start, or select one with --data-dir'
       : `cannot read the token: ${path}: ${describeFileError(error)}`,
-    gone ? UNAVAILABLE : NO_PERMISSION,
+    isMissing ? UNAVAILABLE : NO_PERMISSION,
   )
 }
 

@@ -26,7 +26,7 @@ type Column = {
   readonly title: string
   readonly width: number
   /** Omitted on narrow terminals. */
-  readonly more?: true
+  readonly optional?: true
   readonly text: (torrent: TorrentRow) => string
 }
 
@@ -40,7 +40,7 @@ const columnsOf = (digits: number): readonly Column[] => [
   { title: 'state', width: 12, text: ({ state }) => state },
   { title: 'done', width: 8, text: ({ progress }) => percent(progress) },
   {
-    ...{ title: 'size', width: 11, more: true },
+    ...{ title: 'size', width: 11, optional: true },
     text: ({ sizeBytes }) => (sizeBytes === 0 ? '-' : size(sizeBytes)),
   },
   { title: 'down', width: 13, text: ({ downBytesPerSecond }) => rate(downBytesPerSecond) },
@@ -48,7 +48,7 @@ const columnsOf = (digits: number): readonly Column[] => [
   { title: 'left', width: 8, text: ({ secondsLeft }) => (secondsLeft === null ? '-' : time(secondsLeft)) },
   { title: 'peers', width: 6, text: ({ peers }) => peers.toLocaleString('en') },
   {
-    ...{ title: 'info-hash', width: Math.max(digits, 9) + 2, more: true },
+    ...{ title: 'info-hash', width: Math.max(digits, 9) + 2, optional: true },
     text: ({ infoHash }) => infoHash.slice(0, digits),
   },
 ]
@@ -63,22 +63,22 @@ function time(seconds: number): string {
  * Returns the lines of the torrent table. `columns` is the terminal width, or Infinity to disable truncation.
  */
 export function torrentTable(torrents: readonly TorrentRow[], columns: number): readonly string[] {
-  const shown = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40).filter(
-    ({ more }) => more !== true || columns >= MIDDLE_COLUMNS,
+  const visibleColumns = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40).filter(
+    ({ optional }) => optional !== true || columns >= MIDDLE_COLUMNS,
   )
   const line = (cells: readonly string[], name: string): string =>
     truncateToColumns(
-      `${cells.map((cell, i) => cell.padStart(shown[i]!.width)).join('')}  ${name}`.slice(1),
+      `${cells.map((cell, i) => cell.padStart(visibleColumns[i]!.width)).join('')}  ${name}`.slice(1),
       columns,
     )
   return [
     line(
-      shown.map(({ title }) => title),
+      visibleColumns.map(({ title }) => title),
       'name',
     ),
     ...torrents.map((torrent) =>
       line(
-        shown.map(({ text }) => text(torrent)),
+        visibleColumns.map(({ text }) => text(torrent)),
         sanitizeForTerminal(torrent.problem === null ? torrent.name : `${torrent.name}: ${torrent.problem}`),
       ),
     ),
@@ -88,7 +88,7 @@ export function torrentTable(torrents: readonly TorrentRow[], columns: number): 
 /** Returns a one-line summary of the agent's totals. */
 export function agentLine({ agent, torrents }: Listed): string {
   const { name, downBytesPerSecond, upBytesPerSecond, freeBytes, alternative, downLimit, upLimit } = agent
-  const limit = (of: number | null): string => (of === null ? '' : ` (limit ${rate(of)})`)
+  const limit = (bytesPerSecond: number | null): string => (bytesPerSecond === null ? '' : ` (limit ${rate(bytesPerSecond)})`)
   return [
     `${sanitizeForTerminal(name) || 'agent'}: ${counted(torrents.length, 'torrent')}`,
     `down ${rate(downBytesPerSecond)}${limit(downLimit)}, up ${rate(upBytesPerSecond)}${limit(upLimit)}`,
@@ -130,12 +130,12 @@ export function torrentText(
     ...(pieces === undefined
       ? []
       : [
-          `  ${counted(pieces.count, 'piece')} of ${size(pieces.lengthBytes)}, ${pieces.begun.length} in progress`,
+          `  ${counted(pieces.count, 'piece')} of ${size(pieces.lengthBytes)}, ${pieces.partial.length} in progress`,
         ]),
     ...(trackers ?? []).map(
-      ({ url, tier, state, problem, answeredBy }) =>
+      ({ url, tier, state, problem, lastEndpoint }) =>
         `  tracker ${tier + 1}  ${sanitizeForTerminal(url)}  ${problem === null ? state : `${state}: ${sanitizeForTerminal(problem)}`}` +
-        `${answeredBy === null ? '' : `, response from ${answeredBy}`}`,
+        `${lastEndpoint === null ? '' : `, response from ${lastEndpoint}`}`,
     ),
     ...(webSeeds ?? []).flatMap(webSeedLines),
     ...(files ?? []).map(
@@ -165,15 +165,15 @@ function webSeedLines({ url, problem, failedFiles, failedFilesCount }: WebSeedRo
   ]
 }
 
-const peerLine = ({ peer, name, client, progress, priority, ...its }: PeerRow): string =>
-  `  peer ${peer.padEnd(22)} ${percent(progress).padStart(7)}  down ${rate(its.downBytesPerSecond)}, ` +
-  `up ${rate(its.upBytesPerSecond)}  ${sanitizeForTerminal(name === null ? client : `${name} (${client})`)}` +
+const peerLine = ({ peer, name, client, progress, priority, ...peerRow }: PeerRow): string =>
+  `  peer ${peer.padEnd(22)} ${percent(progress).padStart(7)}  down ${rate(peerRow.downBytesPerSecond)}, ` +
+  `up ${rate(peerRow.upBytesPerSecond)}  ${sanitizeForTerminal(name === null ? client : `${name} (${client})`)}` +
   `${priority === 'normal' ? '' : `, ${priority}`}`
 
-const EVENT_LABELS: Readonly<Record<LogRow['what'], string>> = {
+const EVENT_LABELS: Readonly<Record<LogRow['kind'], string>> = {
   started: 'started',
   paused: 'paused',
-  learnt: 'metadata received',
+  onMetadata: 'metadata received',
   complete: 'complete',
   failed: 'failed:',
   moved: 'moved to',
@@ -187,8 +187,8 @@ const EVENT_LABELS: Readonly<Record<LogRow['what'], string>> = {
   source: 'cannot get the .torrent file of the magnet link:',
 }
 
-const logLine = ({ at, what, about }: LogRow): string =>
-  `  ${new Date(at).toISOString().slice(0, 19)}Z  ${EVENT_LABELS[what]} ${sanitizeForTerminal(about)}`.trimEnd()
+const logLine = ({ at, kind, detail }: LogRow): string =>
+  `  ${new Date(at).toISOString().slice(0, 19)}Z  ${EVENT_LABELS[kind]} ${sanitizeForTerminal(detail)}`.trimEnd()
 
 /** Day names, indexed by the day numbers of `Settings`. */
 export const DAYS = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']

@@ -6,18 +6,18 @@ import { OK } from '@skep/cli/exit-codes.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { parseBytes } from '@skep/cli/options/values.ts'
 import type { Settings, TorrentRow } from '@skep/wire/agent/control.ts'
-import { type Call, type CallContext, printJson } from './subcommand.ts'
-import { namedTorrents } from './selectors.ts'
+import { type Subcommand, type CommandContext, printJson } from './subcommand.ts'
+import { selectTorrents } from './selectors.ts'
 import { DAYS, limitsText, ratesText } from './format.ts'
 
 /** Default upload rate for slow seeding: enough to keep a swarm alive with little load on the link. */
 const DEFAULT_SLOW_RATE = '50KiB'
 
-export const LIMITING_CALLS: readonly Call[] = [
+export const LIMIT_COMMANDS: readonly Subcommand[] = [
   {
     name: 'limit',
     summary: 'Set or show the rate limits of the agent, torrents or a peer.',
-    words: [['[torrent...]', 'info-hashes, prefixes, names, or all; omit for the whole agent']],
+    positionals: [['[torrent...]', 'info-hashes, prefixes, names, or all; omit for the whole agent']],
     options: [
       ['--down <rate>', 'Download limit in bytes per second, such as 500KiB or 20MB, or none.'],
       ['--up <rate>', 'Upload limit in bytes per second, or none.'],
@@ -47,7 +47,7 @@ function rateOf(flag: string, text: unknown): number | null | undefined {
   )
 }
 
-async function limit(context: CallContext, ...args: string[]): Promise<number> {
+async function limit(context: CommandContext, ...args: string[]): Promise<number> {
   const { link, options } = context
   const { peer, alternative: on, schedule } = options
   const down = rateOf('down', options.down)
@@ -58,27 +58,27 @@ async function limit(context: CallContext, ...args: string[]): Promise<number> {
       throw new UsageError(
         '--schedule, --alternative and --slow-after apply to the whole agent; omit the torrent',
       )
-    const named = namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
+    const selected = selectTorrents(args, (await link.request({ command: 'list' })).torrents)
     if (down === undefined && up === undefined) {
       if (peer !== undefined) throw new UsageError('--peer needs --down or --up')
-      showLimits(context, named)
+      showLimits(context, selected)
       return OK
     }
-    const torrents = named.map(({ infoHash }) => infoHash)
+    const torrents = selected.map(({ infoHash }) => infoHash)
     if (torrents.length > 0)
-      await link.ask({
+      await link.request({
         command: 'limit',
         torrents,
         ...rates,
         ...(peer === undefined ? {} : { peer: String(peer) }),
       })
     if (context.json) printJson(context, { torrents, ...rates })
-    else context.print(`limited: ${named.map(({ name }) => sanitizeForTerminal(name)).join(', ')}`)
+    else context.print(`limited: ${selected.map(({ name }) => sanitizeForTerminal(name)).join(', ')}`)
     return OK
   }
   if (peer !== undefined) throw new UsageError('--peer needs a torrent')
   // Validate all options before changing anything.
-  let settings = await link.ask({ command: 'settings' })
+  let settings = await link.request({ command: 'settings' })
   const alternative = alternativeOf(settings, {
     down: rateOf('alternative-down', options.alternativeDown),
     up: rateOf('alternative-up', options.alternativeUp),
@@ -87,18 +87,18 @@ async function limit(context: CallContext, ...args: string[]): Promise<number> {
   })
   const slowSeeding = slowOf(settings, options.slowAfter, rateOf('slow-up', options.slowUp))
   if (alternative !== null || slowSeeding !== undefined || down !== undefined || up !== undefined)
-    settings = await link.ask({
+    settings = await link.request({
       command: 'settings',
       ...rates,
       ...(alternative === null ? {} : { alternative }),
       ...(slowSeeding === undefined ? {} : { slowSeeding }),
     })
   if (context.json) printJson(context, settings)
-  else context.print(limitsText(settings, (await link.ask({ command: 'list' })).agent))
+  else context.print(limitsText(settings, (await link.request({ command: 'list' })).agent))
   return OK
 }
 
-function showLimits(context: CallContext, torrents: readonly TorrentRow[]): void {
+function showLimits(context: CommandContext, torrents: readonly TorrentRow[]): void {
   const limits = torrents.map(({ infoHash, name, downLimit, upLimit }) => {
     return { infoHash, name, downLimit, upLimit }
   })

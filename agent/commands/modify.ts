@@ -14,20 +14,20 @@ import type {
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
 import { counted } from '@skep/wire/format.ts'
-import { type Call, type CallContext, pathFor, printJson } from './subcommand.ts'
-import { namedFiles, namedTorrent, namedTorrents } from './selectors.ts'
+import { type Subcommand, type CommandContext, pathFor, printJson } from './subcommand.ts'
+import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
 import { waitFor } from './watch.ts'
 
 const TORRENTS = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as const
 const TORRENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
 
-export const CHANGING_CALLS: readonly Call[] = [
-  { name: 'pause', summary: 'Pause torrents.', words: [TORRENTS], run: each('pause') },
-  { name: 'resume', summary: 'Resume paused torrents.', words: [TORRENTS], run: each('resume') },
+export const MODIFY_COMMANDS: readonly Subcommand[] = [
+  { name: 'pause', summary: 'Pause torrents.', positionals: [TORRENTS], run: each('pause') },
+  { name: 'resume', summary: 'Resume paused torrents.', positionals: [TORRENTS], run: each('resume') },
   {
     name: 'remove',
     summary: 'Remove torrents. Their files stay unless --data is given.',
-    words: [TORRENTS],
+    positionals: [TORRENTS],
     options: [
       ['--data', 'Also delete the files that the agent downloaded, unless they were modified or are shared.'],
       ['--adopted', 'With --data: also delete their files that the agent did not create.'],
@@ -37,7 +37,7 @@ export const CHANGING_CALLS: readonly Call[] = [
   {
     name: 'label',
     summary: 'Add, remove or show labels.',
-    words: [TORRENTS],
+    positionals: [TORRENTS],
     options: [
       ['--add <label...>', 'Label to add: up to 50 characters, no comma.'],
       ['--remove <label...>', 'Label to remove.'],
@@ -47,7 +47,7 @@ export const CHANGING_CALLS: readonly Call[] = [
   {
     name: 'verify',
     summary: 'Recheck all files, and download missing or corrupt pieces.',
-    words: [TORRENTS],
+    positionals: [TORRENTS],
     options: [
       ['--overwrite', 'Repair modified files in place. Default: keep them and continue on a copy.'],
       ['--wait', 'Show progress and exit when all data is verified.'],
@@ -57,13 +57,13 @@ export const CHANGING_CALLS: readonly Call[] = [
   {
     name: 'move',
     summary: "Move a torrent's files to another directory.",
-    words: [TORRENT, ['<folder>', 'inside --download-dir or a --share-dir']],
+    positionals: [TORRENT, ['<folder>', 'inside --download-dir or a --share-dir']],
     run: move,
   },
   {
     name: 'rename',
     summary: 'Rename a file of a torrent.',
-    words: [
+    positionals: [
       TORRENT,
       ['<file>', 'file number or path, as listed by skep agent show'],
       ['<name>', 'the new name; the file stays in its directory'],
@@ -73,7 +73,7 @@ export const CHANGING_CALLS: readonly Call[] = [
   {
     name: 'prioritize',
     summary: 'Set file priorities, peer priorities and sequential mode.',
-    words: [TORRENT, ['[what=priority...]', 'FILE=skip|low|normal|high, PEER=pin|boost|normal|ban']],
+    positionals: [TORRENT, ['[what=priority...]', 'FILE=skip|low|normal|high, PEER=pin|boost|normal|ban']],
     options: [['--sequential <on|off>', 'Download pieces in order, for streaming.']],
     help: 'FILE is a number or path from skep agent show, a directory, or all. PEER is ADDRESS:PORT.',
     run: prioritize,
@@ -81,7 +81,7 @@ export const CHANGING_CALLS: readonly Call[] = [
   {
     name: 'connect',
     summary: 'Add peers to a torrent.',
-    words: [TORRENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
+    positionals: [TORRENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
     run: connect,
   },
 ]
@@ -94,38 +94,38 @@ const DONE: { readonly [change in Change]: string } = {
 }
 
 function each(command: Change) {
-  return async (context: CallContext, ...args: string[]): Promise<number> => {
+  return async (context: CommandContext, ...args: string[]): Promise<number> => {
     const { link, json, print, options } = context
-    const named = namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
-    const torrents = named.map(({ infoHash }) => infoHash)
+    const selected = selectTorrents(args, (await link.request({ command: 'list' })).torrents)
+    const torrents = selected.map(({ infoHash }) => infoHash)
     // `all` is valid even if there are no torrents.
     if (torrents.length > 0)
-      await link.ask(
+      await link.request(
         command === 'verify' && options.overwrite === true
           ? { command, torrents, overwrite: true }
           : { command, torrents },
       )
     if (options.wait === true && torrents.length > 0) return await waitFor(context, torrents)
     if (json) printJson(context, torrents)
-    else print(`${DONE[command]}: ${describeTorrents(named)}`)
+    else print(`${DONE[command]}: ${describeTorrents(selected)}`)
     return OK
   }
 }
 
-async function remove(context: CallContext, ...args: string[]): Promise<number> {
+async function remove(context: CommandContext, ...args: string[]): Promise<number> {
   const { link, json, print, options } = context
   const [data, adopted] = [options.data === true, options.adopted === true]
   if (adopted && !data) throw new UsageError('--adopted deletes files, so it also needs --data')
-  const named = namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
-  const torrents = named.map(({ infoHash }) => infoHash)
+  const selected = selectTorrents(args, (await link.request({ command: 'list' })).torrents)
+  const torrents = selected.map(({ infoHash }) => infoHash)
   // Agents up to 0.4.0 return null.
   const result: Removed | null =
     torrents.length === 0
       ? null
-      : await link.ask({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
+      : await link.request({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
   const deleted = data && result !== null ? `; deleted ${counted(result.deleted, 'file')}` : ''
   if (json) printJson(context, data ? { torrents, ...result } : torrents)
-  else print(`removed: ${describeTorrents(named)}${deleted}`)
+  else print(`removed: ${describeTorrents(selected)}${deleted}`)
   printKept(context, result)
   return OK
 }
@@ -141,7 +141,7 @@ const KEPT_REASONS: Readonly<Record<KeptFile['reason'], string>> = {
   duplicate: 'the target already had the same file',
 }
 
-function printKept({ json, print }: CallContext, result: KeptFiles | null): void {
+function printKept({ json, print }: CommandContext, result: KeptFiles | null): void {
   if (json || result === null) return
   const { kept, keptCount } = result
   for (const { path, reason } of kept) print(`kept: ${sanitizeForTerminal(path)} (${KEPT_REASONS[reason]})`)
@@ -151,15 +151,15 @@ function printKept({ json, print }: CallContext, result: KeptFiles | null): void
 const describeTorrents = (torrents: readonly TorrentRow[]): string =>
   torrents.length === 1 ? sanitizeForTerminal(torrents[0]!.name) : counted(torrents.length, 'torrent')
 
-async function label(context: CallContext, ...args: string[]): Promise<number> {
+async function label(context: CommandContext, ...args: string[]): Promise<number> {
   const { link, json, print, options } = context
   const [add = [], remove = []] = [options.add, options.remove] as (string[] | undefined)[]
-  const of = async (): Promise<readonly TorrentRow[]> =>
-    namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
-  const torrents = (await of()).map(({ infoHash }) => infoHash)
+  const listSelected = async (): Promise<readonly TorrentRow[]> =>
+    selectTorrents(args, (await link.request({ command: 'list' })).torrents)
+  const torrents = (await listSelected()).map(({ infoHash }) => infoHash)
   if (torrents.length > 0 && add.length + remove.length > 0)
-    await link.ask({ command: 'label', torrents, add, remove })
-  const now = await of()
+    await link.request({ command: 'label', torrents, add, remove })
+  const now = await listSelected()
   if (json)
     printJson(
       context,
@@ -171,30 +171,30 @@ async function label(context: CallContext, ...args: string[]): Promise<number> {
   return OK
 }
 
-async function move(context: CallContext, arg = '', folder = ''): Promise<number> {
-  const torrent = namedTorrent(arg, (await context.link.ask({ command: 'list' })).torrents)
-  const result = await context.link.ask({
+async function move(context: CommandContext, arg = '', folder = ''): Promise<number> {
+  const torrent = selectTorrent(arg, (await context.link.request({ command: 'list' })).torrents)
+  const result = await context.link.request({
     command: 'move',
     torrent: torrent.infoHash,
     folder: pathFor(context, folder),
   })
   // Print the path as the agent resolved it. A remote agent resolves relative paths against its
   // `--download-dir`.
-  const { torrents } = await context.link.ask({ command: 'list' })
-  const there = torrents.find(({ infoHash }) => infoHash === torrent.infoHash)?.folder ?? folder
-  if (context.json) printJson(context, { infoHash: torrent.infoHash, folder: there, ...result })
-  else context.print(`moved: ${sanitizeForTerminal(torrent.name)} to ${sanitizeForTerminal(there)}`)
+  const { torrents } = await context.link.request({ command: 'list' })
+  const newFolder = torrents.find(({ infoHash }) => infoHash === torrent.infoHash)?.folder ?? folder
+  if (context.json) printJson(context, { infoHash: torrent.infoHash, folder: newFolder, ...result })
+  else context.print(`moved: ${sanitizeForTerminal(torrent.name)} to ${sanitizeForTerminal(newFolder)}`)
   printKept(context, result)
   return OK
 }
 
-async function rename(context: CallContext, arg = '', which = '', name = ''): Promise<number> {
+async function rename(context: CommandContext, arg = '', fileArg = '', name = ''): Promise<number> {
   const { link, json, print } = context
-  const torrent = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents).infoHash
-  const { files = [] } = await link.ask({ command: 'show', torrent, parts: ['files'] })
-  const [found, another] = namedFiles(which, files)
-  if (another !== undefined) throw new UsageError(`${sanitizeForTerminal(which)} matches more than one file`)
-  const result = await link.ask({ command: 'rename', torrent, file: found!.file, name })
+  const torrent = selectTorrent(arg, (await link.request({ command: 'list' })).torrents).infoHash
+  const { files = [] } = await link.request({ command: 'show', torrent, parts: ['files'] })
+  const [found, another] = selectFiles(fileArg, files)
+  if (another !== undefined) throw new UsageError(`${sanitizeForTerminal(fileArg)} matches more than one file`)
+  const result = await link.request({ command: 'rename', torrent, file: found!.file, name })
   if (json) printJson(context, { infoHash: torrent, file: found!.file, name, ...result })
   else print(`renamed: ${sanitizeForTerminal(found!.path)} to ${sanitizeForTerminal(name)}`)
   printKept(context, result)
@@ -205,25 +205,25 @@ const FILE_PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high
 const PEER_PRIORITIES: readonly PeerPriority[] = ['pin', 'boost', 'normal', 'ban']
 const PEER = /^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+):\d{1,5}$/i
 
-async function prioritize(context: CallContext, arg = '', ...assignments: string[]): Promise<number> {
+async function prioritize(context: CommandContext, arg = '', ...assignments: string[]): Promise<number> {
   const { link, json, print, options } = context
   const { sequential } = options
   if (sequential !== undefined && sequential !== 'on' && sequential !== 'off')
     throw new UsageError(`--sequential ${sequential}: expected on or off`)
   if (sequential === undefined && assignments.length === 0)
     throw new UsageError('prioritize needs FILE=high, PEER=pin or --sequential on')
-  const torrent = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents).infoHash
+  const torrent = selectTorrent(arg, (await link.request({ command: 'list' })).torrents).infoHash
   const read = assignments.map(parseAssignment)
-  const ofFiles = read.filter(({ what }) => !PEER.test(what))
+  const fileAssignments = read.filter(({ target }) => !PEER.test(target))
   const { files: rows = [] } =
-    ofFiles.length === 0 ? {} : await link.ask({ command: 'show', torrent, parts: ['files'] })
-  const files = ofFiles.flatMap(({ what, wish }) =>
-    namedFiles(what, rows).map(({ file }) => ({ file, priority: parsePriority(wish, FILE_PRIORITIES) })),
+    fileAssignments.length === 0 ? {} : await link.request({ command: 'show', torrent, parts: ['files'] })
+  const files = fileAssignments.flatMap(({ target, priority }) =>
+    selectFiles(target, rows).map(({ file }) => ({ file, priority: parsePriority(priority, FILE_PRIORITIES) })),
   )
   const peers = read
-    .filter(({ what }) => PEER.test(what))
-    .map(({ what, wish }) => ({ peer: what, priority: parsePriority(wish, PEER_PRIORITIES) }))
-  await link.ask({
+    .filter(({ target }) => PEER.test(target))
+    .map(({ target, priority }) => ({ peer: target, priority: parsePriority(priority, PEER_PRIORITIES) }))
+  await link.request({
     command: 'prioritize',
     torrent,
     ...(files.length === 0 ? {} : { files }),
@@ -236,23 +236,23 @@ async function prioritize(context: CallContext, arg = '', ...assignments: string
 }
 
 /** Parses `target=priority`. Splits at the last `=` because paths can contain that character. */
-function parseAssignment(arg: string): { readonly what: string; readonly wish: string } {
+function parseAssignment(arg: string): { readonly target: string; readonly priority: string } {
   const at = arg.lastIndexOf('=')
   if (at < 1) throw new UsageError(`${sanitizeForTerminal(arg)}: expected FILE=high or PEER=pin`)
-  return { what: arg.slice(0, at), wish: arg.slice(at + 1) }
+  return { target: arg.slice(0, at), priority: arg.slice(at + 1) }
 }
 
-function parsePriority<P extends string>(wish: string, priorities: readonly P[]): P {
-  const found = priorities.find((one) => one === wish)
+function parsePriority<P extends string>(priority: string, priorities: readonly P[]): P {
+  const found = priorities.find((one) => one === priority)
   if (found !== undefined) return found
   throw new UsageError(
-    `priority ${wish}: expected one of ${priorities.join(', ')}${suggestion(wish, [...priorities])}`,
+    `priority ${priority}: expected one of ${priorities.join(', ')}${suggestion(priority, [...priorities])}`,
   )
 }
 
-async function connect(context: CallContext, arg = '', ...peers: string[]): Promise<number> {
-  const torrent = namedTorrent(arg, (await context.link.ask({ command: 'list' })).torrents)
-  await context.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers })
+async function connect(context: CommandContext, arg = '', ...peers: string[]): Promise<number> {
+  const torrent = selectTorrent(arg, (await context.link.request({ command: 'list' })).torrents)
+  await context.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
   if (context.json) printJson(context, { infoHash: torrent.infoHash, peers })
   else context.print(`added ${counted(peers.length, 'peer')} to ${sanitizeForTerminal(torrent.name)}`)
   return OK

@@ -9,13 +9,13 @@ import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { showMilliseconds } from '@skep/cli/options/values.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
-import { formatPairingCode, pairingAddress, relayedAddress } from '@skep/wire/agent/pairing.ts'
-import { type Call, type CallContext, printJson } from './subcommand.ts'
+import { formatPairingCode, pairingUrl, relayedPairingUrl } from '@skep/wire/agent/pairing.ts'
+import { type Subcommand, type CommandContext, printJson } from './subcommand.ts'
 import { qrLines } from './qr.ts'
 
 const MINUTE_MS = 60_000
 
-export const PAIRING_CALLS: readonly Call[] = [
+export const PAIRING_COMMANDS: readonly Subcommand[] = [
   {
     name: 'pair',
     summary: 'Print a one-time link that pairs a phone or browser.',
@@ -25,7 +25,7 @@ export const PAIRING_CALLS: readonly Call[] = [
   {
     name: 'devices',
     summary: 'List or revoke paired devices.',
-    words: [
+    positionals: [
       ['[revoke]', 'revoke a device and all devices that it paired'],
       ['[device]', 'device name'],
     ],
@@ -33,17 +33,17 @@ export const PAIRING_CALLS: readonly Call[] = [
   },
 ]
 
-async function pair(context: CallContext): Promise<number> {
+async function pair(context: CommandContext): Promise<number> {
   const { link, json, options, print } = context
   const url = options.url === undefined ? null : originOf(String(options.url))
-  const offered = await link.ask({ command: 'pair' })
+  const offered = await link.request({ command: 'pair' })
   const offer = url === null ? offered : { ...offered, origins: [url], local: false }
-  const address = pairingAddress(offer.origins[0]!, offer.code)
-  const shown = { drawn: process.stdout.isTTY, hostFlag: '--control-host', again: 'run this command again' }
+  const address = pairingUrl(offer.origins[0]!, offer.code)
+  const display = { showQrCode: process.stdout.isTTY, hostFlag: '--control-host', newCodeHint: 'run this command again' }
   const relayUrl =
-    offer.relay === null ? null : relayedAddress(offer.relay.origin, offer.code, offer.relay.key)
+    offer.relay === null ? null : relayedPairingUrl(offer.relay.origin, offer.code, offer.relay.key)
   if (json) printJson(context, { ...offer, address, relayed: relayUrl })
-  else print(invitation(offer, shown))
+  else print(invitation(offer, display))
   return OK
 }
 
@@ -55,30 +55,30 @@ function originOf(text: string): string {
 
 export type InvitationOptions = {
   /** Whether to draw a QR code. Set for terminals. */
-  readonly drawn: boolean
+  readonly showQrCode: boolean
   /** Name of the flag that sets the listen address in the program that runs the agent. */
   readonly hostFlag: string
   /** Instruction that tells the user how to get a new code. */
-  readonly again: string
+  readonly newCodeHint: string
 }
 
 /** Returns the text that tells the user how to open the web UI and pair a device. */
-export function invitation({ code, origins, local, relay }: PairingOffer, shown: InvitationOptions): string {
+export function invitation({ code, origins, local, relay }: PairingOffer, display: InvitationOptions): string {
   const [origin = ''] = origins
-  const address = pairingAddress(origin, code)
-  const relayUrl = relay === null ? null : relayedAddress(relay.origin, code, relay.key)
-  const drawn =
-    shown.drawn && (relayUrl !== null || !local)
+  const address = pairingUrl(origin, code)
+  const relayUrl = relay === null ? null : relayedPairingUrl(relay.origin, code, relay.key)
+  const showQrCode =
+    display.showQrCode && (relayUrl !== null || !local)
       ? ['', ...qrLines(relayUrl ?? address).map((line) => `    ${line}`), '']
       : []
   const more = local
-    ? `To connect from other devices, set ${shown.hostFlag} 0.0.0.0 and a TLS certificate`
+    ? `To connect from other devices, set ${display.hostFlag} 0.0.0.0 and a TLS certificate`
     : origin.startsWith('https:')
       ? null
       : 'Without TLS, others on this network can read the traffic'
   return [
     `  Web UI       ${address}`,
-    `               Or open ${origin} and enter ${formatPairingCode(code)}. The code works once, for two minutes. For a new one: ${shown.again}`,
+    `               Or open ${origin} and enter ${formatPairingCode(code)}. The code works once, for two minutes. For a new one: ${display.newCodeHint}`,
     ...(relayUrl === null
       ? []
       : [
@@ -86,14 +86,14 @@ export function invitation({ code, origins, local, relay }: PairingOffer, shown:
           `               Or open ${relay!.origin}${AGENTS_PATH} and enter the code there.`,
         ]),
     ...(more === null || relayUrl !== null ? [] : [`               ${more} (docs/agent/remote-access.md).`]),
-    ...drawn,
+    ...showQrCode,
   ].join('\n')
 }
 
-async function devices(context: CallContext, word?: string, name?: string): Promise<number> {
+async function devices(context: CommandContext, action?: string, name?: string): Promise<number> {
   const { link, json, print } = context
-  const { devices: known } = await link.ask({ command: 'devices' })
-  if (word === undefined) {
+  const { devices: known } = await link.request({ command: 'devices' })
+  if (action === undefined) {
     if (json) printJson(context, known)
     else
       print(
@@ -101,20 +101,20 @@ async function devices(context: CallContext, word?: string, name?: string): Prom
       )
     return OK
   }
-  if (word !== 'revoke' || name === undefined)
+  if (action !== 'revoke' || name === undefined)
     throw new UsageError('expected skep agent devices, or skep agent devices revoke NAME')
   const names = known.map((device) => device.name)
   // Fall back to a case-insensitive match.
   const device = names.find((each) => each === name) ?? one(names, name)
-  const { revoked } = await link.ask({ command: 'revoke', device })
+  const { revoked } = await link.request({ command: 'revoke', device })
   if (json) printJson(context, revoked)
   else print(`revoked: ${revoked.map(sanitizeForTerminal).join(', ')}`)
   return OK
 }
 
 function one(names: readonly string[], input: string): string {
-  const like = names.filter((each) => each.toLowerCase() === input.toLowerCase())
-  if (like.length === 1) return like[0]!
+  const matches = names.filter((each) => each.toLowerCase() === input.toLowerCase())
+  if (matches.length === 1) return matches[0]!
   throw new UsageError(`unknown device ${sanitizeForTerminal(input)}${suggestion(input, [...names])}`)
 }
 

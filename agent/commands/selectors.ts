@@ -11,21 +11,21 @@ import { AgentError } from './connection.ts'
 /** Minimum number of hex digits in an info-hash prefix. */
 const MIN_PREFIX_DIGITS = 4
 
-type Named = Pick<TorrentRow, 'infoHash' | 'name'>
+type Selectable = Pick<TorrentRow, 'infoHash' | 'name'>
 
 /**
  * Returns the matching torrents in argument order, without duplicates. Throws an `AgentError` if an argument
  * matches no torrent or is ambiguous.
  */
-export function namedTorrents<T extends Named>(
+export function selectTorrents<T extends Selectable>(
   args: readonly string[],
   torrents: readonly T[],
 ): readonly T[] {
-  const found = args.flatMap((arg) => (arg === 'all' ? torrents : [namedTorrent(arg, torrents)]))
+  const found = args.flatMap((arg) => (arg === 'all' ? torrents : [selectTorrent(arg, torrents)]))
   return [...new Set(found)]
 }
 
-export function namedTorrent<T extends Named>(arg: string, torrents: readonly T[]): T {
+export function selectTorrent<T extends Selectable>(arg: string, torrents: readonly T[]): T {
   const digits = readInfoHash(arg) ?? (/^[0-9a-f]+$/i.test(arg) ? arg.toLowerCase() : null)
   const byHash =
     digits === null || digits.length < MIN_PREFIX_DIGITS
@@ -33,11 +33,11 @@ export function namedTorrent<T extends Named>(arg: string, torrents: readonly T[
       : torrents.filter(({ infoHash }) => infoHash.startsWith(digits))
   const found = byHash.length > 0 ? byHash : torrents.filter(({ name }) => name === arg)
   if (found.length === 1) return found[0]!
-  const what = sanitizeForTerminal(arg.length > 60 ? `${arg.slice(0, 60)}…` : arg)
+  const label = sanitizeForTerminal(arg.length > 60 ? `${arg.slice(0, 60)}…` : arg)
   throw new AgentError(
     found.length === 0
-      ? `no torrent matches ${what}; see skep agent list`
-      : `${what} is ambiguous: it matches ${found.length} torrents: ${found
+      ? `no torrent matches ${label}; see skep agent list`
+      : `${label} is ambiguous: it matches ${found.length} torrents: ${found
           .slice(0, 5)
           .map(({ infoHash }) => infoHash)
           .join(', ')}`,
@@ -49,19 +49,19 @@ export function namedTorrent<T extends Named>(arg: string, torrents: readonly T[
  * Returns the files that an argument selects. It can be an index as printed by `skep agent show`, a path, a
  * path suffix, a directory, or `all`.
  */
-export function namedFiles(arg: string, files: readonly FileRow[]): readonly FileRow[] {
+export function selectFiles(arg: string, files: readonly FileRow[]): readonly FileRow[] {
   if (files.length === 0)
     throw new AgentError('the file list is not available until the metadata is downloaded', FAILURE)
   if (arg === 'all') return files
   const found = files.filter(({ file, path }) => path === arg || String(file) === arg)
   const exact = found.find(({ path }) => path === arg) ?? found[0]
   if (exact !== undefined) return [exact]
-  const inside = files.filter(({ path }) => path.startsWith(`${arg.replace(/\/$/, '')}/`))
-  if (inside.length > 0) return inside
-  const ending = files.filter(({ path }) => path.endsWith(`/${arg}`))
-  if (ending.length === 1) return ending
-  const what = sanitizeForTerminal(arg)
-  if (ending.length === 0) throw new UsageError(`no file matches ${what}; see skep agent show`)
-  const some = ending.slice(0, 5).map(({ path }) => sanitizeForTerminal(path))
-  throw new UsageError(`${what} is ambiguous: it matches ${ending.length} files: ${some.join(', ')}`)
+  const inDirectory = files.filter(({ path }) => path.startsWith(`${arg.replace(/\/$/, '')}/`))
+  if (inDirectory.length > 0) return inDirectory
+  const suffixMatches = files.filter(({ path }) => path.endsWith(`/${arg}`))
+  if (suffixMatches.length === 1) return suffixMatches
+  const label = sanitizeForTerminal(arg)
+  if (suffixMatches.length === 0) throw new UsageError(`no file matches ${label}; see skep agent show`)
+  const examples = suffixMatches.slice(0, 5).map(({ path }) => sanitizeForTerminal(path))
+  throw new UsageError(`${label} is ambiguous: it matches ${suffixMatches.length} files: ${examples.join(', ')}`)
 }

@@ -2,13 +2,13 @@
 
 import { OK, USAGE } from '@skep/cli/exit-codes.ts'
 import type { Listed } from '@skep/wire/agent/control.ts'
-import { type Call, type CallContext, printJson } from './subcommand.ts'
+import { type Subcommand, type CommandContext, printJson } from './subcommand.ts'
 import { AgentError } from './connection.ts'
-import { namedFiles, namedTorrent } from './selectors.ts'
+import { selectFiles, selectTorrent } from './selectors.ts'
 import { agentLine, progressLine, torrentTable, torrentText } from './format.ts'
 import { drawUntil, watch } from './watch.ts'
 
-export const SHOWING_CALLS: readonly Call[] = [
+export const SHOW_COMMANDS: readonly Subcommand[] = [
   {
     name: 'list',
     summary: 'List torrents with their state, progress, rates and peers.',
@@ -21,13 +21,13 @@ export const SHOWING_CALLS: readonly Call[] = [
   {
     name: 'show',
     summary: 'Show the files, peers and trackers of a torrent.',
-    words: [['<torrent>', 'info-hash, info-hash prefix or name']],
+    positionals: [['<torrent>', 'info-hash, info-hash prefix or name']],
     run: show,
   },
   {
     name: 'media',
     summary: 'Print a URL that streams a file, even while it downloads.',
-    words: [
+    positionals: [
       ['<torrent>', 'info-hash, info-hash prefix or name'],
       ['[file]', 'file number or path (default: the largest file)'],
     ],
@@ -35,7 +35,7 @@ export const SHOWING_CALLS: readonly Call[] = [
   },
 ]
 
-async function list(context: CallContext): Promise<number> {
+async function list(context: CommandContext): Promise<number> {
   const { link, json, print, options, signal } = context
   const label = options.label as string | undefined
   const filterByLabel = ({ agent, torrents }: Listed): Listed => ({
@@ -44,7 +44,7 @@ async function list(context: CallContext): Promise<number> {
   })
   const columns = process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY
   if (options.watch !== true) {
-    const listed = filterByLabel(await link.ask({ command: 'list' }))
+    const listed = filterByLabel(await link.request({ command: 'list' }))
     if (json) printJson(context, listed.torrents)
     else for (const line of [...torrentTable(listed.torrents, columns), agentLine(listed)]) print(line)
   } else if (json || !process.stdout.isTTY) {
@@ -65,15 +65,15 @@ async function list(context: CallContext): Promise<number> {
   return OK
 }
 
-async function show(context: CallContext, arg = ''): Promise<number> {
-  const { torrents } = await context.link.ask({ command: 'list' })
-  const torrent = namedTorrent(arg, torrents)
+async function show(context: CommandContext, arg = ''): Promise<number> {
+  const { torrents } = await context.link.request({ command: 'list' })
+  const torrent = selectTorrent(arg, torrents)
   const show = { command: 'show', torrent: torrent.infoHash } as const
   const parts = ['files', 'peers', 'pieces', 'trackers'] as const
-  const details = await context.link.ask({ ...show, parts: [...parts, 'log'] }).catch((error) => {
+  const details = await context.link.request({ ...show, parts: [...parts, 'log'] }).catch((error) => {
     // Agents up to 0.4.0 have no event log and reject the `log` part.
     if (error instanceof AgentError && error.exitCode === USAGE)
-      return context.link.ask({ ...show, parts: [...parts] })
+      return context.link.request({ ...show, parts: [...parts] })
     throw error
   })
   // The peer list in `details` replaces the peer count in `torrent`.
@@ -82,15 +82,15 @@ async function show(context: CallContext, arg = ''): Promise<number> {
   return OK
 }
 
-async function media(context: CallContext, arg = '', fileArg?: string): Promise<number> {
+async function media(context: CommandContext, arg = '', fileArg?: string): Promise<number> {
   const { link } = context
-  const torrent = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents).infoHash
-  const { files = [] } = await link.ask({ command: 'show', torrent, parts: ['files'] })
+  const torrent = selectTorrent(arg, (await link.request({ command: 'list' })).torrents).infoHash
+  const { files = [] } = await link.request({ command: 'show', torrent, parts: ['files'] })
   const [file] =
     fileArg === undefined
-      ? [...namedFiles('all', files)].sort((a, b) => b.sizeBytes - a.sizeBytes)
-      : namedFiles(fileArg, files)
-  const found = await link.ask({ command: 'media', torrent, file: file?.file ?? 0 })
+      ? [...selectFiles('all', files)].sort((a, b) => b.sizeBytes - a.sizeBytes)
+      : selectFiles(fileArg, files)
+  const found = await link.request({ command: 'media', torrent, file: file?.file ?? 0 })
   const url = link.origin + found.path
   if (context.json) printJson(context, { ...found, url })
   else context.print(url)

@@ -2,36 +2,36 @@
 // commands.
 
 import { resolve } from 'node:path'
-import type { Link } from './connection.ts'
+import type { AgentClient } from './connection.ts'
 
-export type CallContext = {
-  readonly link: Link
+export type CommandContext = {
+  readonly link: AgentClient
   readonly json: boolean
   readonly options: Readonly<Record<string, unknown>>
   /** Writes a line to standard output. */
   readonly print: (text: string) => void
   /** Writes a human-readable line to standard error. */
-  readonly note: (text: string) => void
+  readonly printStatus: (text: string) => void
   /** Aborted when the user interrupts the command. */
   readonly signal: AbortSignal
 }
 
-export type Call = {
+export type Subcommand = {
   readonly name: string
   readonly summary: string
   /** Positional arguments. These and `options` use commander's syntax. */
-  readonly words?: readonly (readonly [syntax: string, text: string])[]
+  readonly positionals?: readonly (readonly [syntax: string, text: string])[]
   readonly options?: readonly (readonly [flags: string, text: string])[]
   readonly help?: string
   /** Runs the command and returns its exit code. Rejects with a `UsageError` or an `AgentError`. */
-  run(context: CallContext, ...args: string[]): Promise<number>
+  run(context: CommandContext, ...args: string[]): Promise<number>
 }
 
 /**
  * Resolves `path` against the working directory if the agent is local. For a remote agent, returns it
  * unchanged.
  */
-export const pathFor = ({ link }: CallContext, path: string): string => (link.local ? resolve(path) : path)
+export const pathFor = ({ link }: CommandContext, path: string): string => (link.isLocal ? resolve(path) : path)
 
-export const printJson = ({ print }: CallContext, value: unknown): void =>
+export const printJson = ({ print }: CommandContext, value: unknown): void =>
   print(JSON.stringify(value, null, 2))

@@ -5,8 +5,8 @@ import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import type { Listed, TorrentRow } from '@skep/wire/agent/control.ts'
-import type { CallContext } from './subcommand.ts'
-import type { AgentError, Link } from './connection.ts'
+import type { CommandContext } from './subcommand.ts'
+import type { AgentError, AgentClient } from './connection.ts'
 import { progressLine, torrentTable } from './format.ts'
 import { WatchedState } from './agent-state.ts'
 
@@ -18,7 +18,7 @@ const PROGRESS_INTERVAL_MS = 5000
  * `AgentError` if the connection is lost.
  */
 export async function watch(
-  link: Link,
+  link: AgentClient,
   signal: AbortSignal,
   onUpdate: (listed: Listed) => boolean,
 ): Promise<void> {
@@ -26,15 +26,15 @@ export async function watch(
   await new Promise<void>((resolve, reject: (error: AgentError) => void) => {
     signal.addEventListener('abort', () => resolve(), { once: true })
     if (signal.aborted) resolve()
-    link.lost = reject
-    link.heard = (message) => {
-      if (!watched.take(message)) link.ask({ command: 'subscribe' }).catch(reject)
-      else if (watched.listed !== null && onUpdate(watched.listed)) resolve()
+    link.onDisconnect = reject
+    link.onMessage = (message) => {
+      if (!watched.apply(message)) link.request({ command: 'subscribe' }).catch(reject)
+      else if (watched.current !== null && onUpdate(watched.current)) resolve()
     }
-    link.ask({ command: 'subscribe' }).catch(reject)
+    link.request({ command: 'subscribe' }).catch(reject)
   })
-  link.heard = () => {}
-  link.lost = () => {}
+  link.onMessage = () => {}
+  link.onDisconnect = () => {}
 }
 
 /**
@@ -42,7 +42,7 @@ export async function watch(
  * must truncate its output to the terminal width.
  */
 export async function drawUntil(
-  { link, signal }: CallContext,
+  { link, signal }: CommandContext,
   lines: (listed: Listed, columns: number) => readonly string[],
   isDone: (listed: Listed) => boolean = () => false,
 ): Promise<void> {
@@ -68,15 +68,15 @@ const settled = ({ state }: TorrentRow): boolean =>
   state === 'seeding' || state === 'failed' || state === 'paused'
 
 /** Tells the user about files that were saved under another name. */
-async function noteConflicts({ link, note }: CallContext, torrent: string): Promise<void> {
-  const { log = [] } = await link.ask({ command: 'show', torrent, parts: ['log'] }).catch(() => ({ log: [] }))
-  const conflicts = log.filter(({ what }) => what === 'conflict')
-  for (const { about } of conflicts) note(sanitizeForTerminal(about))
-  if (conflicts.length > 0) note('to replace such files instead, add the torrent with --overwrite')
+async function printConflicts({ link, printStatus }: CommandContext, torrent: string): Promise<void> {
+  const { log = [] } = await link.request({ command: 'show', torrent, parts: ['log'] }).catch(() => ({ log: [] }))
+  const conflicts = log.filter(({ kind }) => kind === 'conflict')
+  for (const { detail } of conflicts) printStatus(sanitizeForTerminal(detail))
+  if (conflicts.length > 0) printStatus('to replace such files instead, add the torrent with --overwrite')
 }
 
 /** Shows progress until every torrent is seeding, failed or paused. Returns `OK` only if all are seeding. */
-export async function waitFor(context: CallContext, infoHashes: readonly string[]): Promise<number> {
+export async function waitFor(context: CommandContext, infoHashes: readonly string[]): Promise<number> {
   const selected = ({ torrents }: Listed): TorrentRow[] =>
     torrents.filter(({ infoHash }) => infoHashes.includes(infoHash))
   const isDone = (listed: Listed): boolean => selected(listed).every(settled)
@@ -98,12 +98,12 @@ export async function waitFor(context: CallContext, infoHashes: readonly string[
       const now = performance.now()
       if (!context.json && !isDone(listed) && now - lastPrintedAt >= PROGRESS_INTERVAL_MS) {
         lastPrintedAt = now
-        for (const torrent of last) context.note(progressLine(torrent))
+        for (const torrent of last) context.printStatus(progressLine(torrent))
       }
       return isDone(listed)
     })
   }
   if (!context.json) for (const torrent of last) context.print(progressLine(torrent))
-  if (!context.json) for (const { infoHash } of last) await noteConflicts(context, infoHash)
+  if (!context.json) for (const { infoHash } of last) await printConflicts(context, infoHash)
   return last.length === infoHashes.length && last.every(({ state }) => state === 'seeding') ? OK : FAILURE
 }

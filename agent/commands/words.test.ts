@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
 import { scheduleOf } from './limit.ts'
-import { namedFiles, namedTorrent, namedTorrents } from './selectors.ts'
+import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
 import { hoursText, percent, torrentTable } from './format.ts'
 import { WatchedState } from './agent-state.ts'
 
@@ -23,36 +23,36 @@ const file = (number: number, path: string): FileRow => ({
 test('resolves a torrent by info-hash prefix, magnet link or name, and rejects ambiguous input', () => {
   const [a, b, c] = [torrent('abcd1', 'one'), torrent('abcd2', 'two'), torrent('ffff', 'abcd')]
   const all = [a, b, c]
-  assert.equal(namedTorrent('ABCD1', all), a)
-  assert.equal(namedTorrent(`magnet:?xt=urn:btih:${b.infoHash}&dn=x`, all), b)
-  assert.equal(namedTorrent('two', all), b)
-  assert.throws(() => namedTorrent('abcd', all), /is ambiguous: it matches 2 torrents/)
-  assert.throws(() => namedTorrent('abc', all), /no torrent matches abc/)
-  assert.deepEqual(namedTorrents(['two', 'all'], all), [b, a, c])
-  assert.deepEqual(namedTorrents(['all'], []), [])
+  assert.equal(selectTorrent('ABCD1', all), a)
+  assert.equal(selectTorrent(`magnet:?xt=urn:btih:${b.infoHash}&dn=x`, all), b)
+  assert.equal(selectTorrent('two', all), b)
+  assert.throws(() => selectTorrent('abcd', all), /is ambiguous: it matches 2 torrents/)
+  assert.throws(() => selectTorrent('abc', all), /no torrent matches abc/)
+  assert.deepEqual(selectTorrents(['two', 'all'], all), [b, a, c])
+  assert.deepEqual(selectTorrents(['all'], []), [])
 })
 
 test('resolves a file by a path suffix if the suffix is unique', () => {
   const files = [file(0, 'one/song.mp3'), file(1, 'two/song.mp3'), file(2, 'two/art/song.jpg')]
-  assert.deepEqual(namedFiles('song.jpg', files), [files[2]])
-  assert.deepEqual(namedFiles('one/song.mp3', files), [files[0]])
+  assert.deepEqual(selectFiles('song.jpg', files), [files[2]])
+  assert.deepEqual(selectFiles('one/song.mp3', files), [files[0]])
   assert.throws(
-    () => namedFiles('song.mp3', files),
+    () => selectFiles('song.mp3', files),
     /is ambiguous: it matches 2 files: one\/song.mp3, two\/song.mp3/,
   )
-  assert.throws(() => namedFiles('ong.jpg', files), /no file matches ong.jpg/)
+  assert.throws(() => selectFiles('ong.jpg', files), /no file matches ong.jpg/)
 })
 
 test('resolves files by index, path or directory, and prefers a path to an index', () => {
   const files = [file(0, 'a/1'), file(1, 'a/2'), file(2, '0'), file(3, 'ab')]
-  const named = (word: string): number[] => namedFiles(word, files).map((one) => one.file)
-  assert.deepEqual(named('1'), [1])
-  assert.deepEqual(named('0'), [2])
-  assert.deepEqual(named('a'), [0, 1])
-  assert.deepEqual(named('a/'), [0, 1])
-  assert.equal(named('all').length, 4)
-  assert.throws(() => named('b'), /no file matches b/)
-  assert.throws(() => namedFiles('0', []), /not available until the metadata/)
+  const selected = (selector: string): number[] => selectFiles(selector, files).map((one) => one.file)
+  assert.deepEqual(selected('1'), [1])
+  assert.deepEqual(selected('0'), [2])
+  assert.deepEqual(selected('a'), [0, 1])
+  assert.deepEqual(selected('a/'), [0, 1])
+  assert.equal(selected('all').length, 4)
+  assert.throws(() => selected('b'), /no file matches b/)
+  assert.throws(() => selectFiles('0', []), /not available until the metadata/)
 })
 
 test('parses schedules with and without days, including ranges that span midnight or the end of the week', () => {
@@ -63,8 +63,8 @@ test('parses schedules with and without days, including ranges that span midnigh
   assert.equal(scheduleOf('off'), null)
   for (const hours of ['08:00-18:00', '22:00-06:30/fri,sat'])
     assert.equal(hoursText(scheduleOf(hours)!), hours)
-  for (const wrong of ['', '8-18', '24:00-06:00', '08:60-09:00', '08:00-09:00/tomorrow'])
-    assert.throws(() => scheduleOf(wrong), /--schedule/, wrong)
+  for (const invalid of ['', '8-18', '24:00-06:00', '08:60-09:00', '08:00-09:00/tomorrow'])
+    assert.throws(() => scheduleOf(invalid), /--schedule/, invalid)
 })
 
 test('rounds progress down, escapes control characters in names, and fits rows to the terminal', () => {
@@ -83,13 +83,13 @@ test('merges patches and reports a gap in their sequence', () => {
   const watched = new WatchedState()
   const agent = { name: 'a' } as never
   const first = torrent('ab', 'one')
-  assert.ok(watched.take({ kind: 'state', number: 7, agent, torrents: [first, torrent('cd', 'two')] }))
+  assert.ok(watched.apply({ kind: 'state', number: 7, agent, torrents: [first, torrent('cd', 'two')] }))
   assert.ok(
-    watched.take({
+    watched.apply({
       ...{ kind: 'patch', number: 8, removed: [torrent('cd', '').infoHash] },
       ...{ torrents: [{ infoHash: first.infoHash, progress: 1 }] },
     }),
   )
-  assert.deepEqual(watched.listed?.torrents, [{ ...first, progress: 1 }])
-  assert.equal(watched.take({ kind: 'patch', number: 10 }), false)
+  assert.deepEqual(watched.current?.torrents, [{ ...first, progress: 1 }])
+  assert.equal(watched.apply({ kind: 'patch', number: 10 }), false)
 })

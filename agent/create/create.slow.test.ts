@@ -13,7 +13,7 @@ import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { HashPool } from '../storage/hashing/pool.ts'
 import { hash } from '../storage/hashing/hash.ts'
-import { makeTorrent } from './create.ts'
+import { createTorrent } from './create.ts'
 
 const FOLDERS = 12
 const SIZES = [0, 1, 5000, 16_384, 16_385, 65_536, 100_000, 1_048_576, 3_000_001]
@@ -45,32 +45,32 @@ function fill(folder: string, random: Random): void {
 }
 
 test('produces the same info-hashes as libtorrent and mktorrent', async (t: TestContext) => {
-  const home = mkdtempSync(join(tmpdir(), 'skep-same-'))
-  const hashing = new HashPool()
+  const baseDir = mkdtempSync(join(tmpdir(), 'skep-same-'))
+  const hashPool = new HashPool()
   t.after(async () => {
-    await hashing.close()
-    rmSync(home, { recursive: true, force: true })
+    await hashPool.close()
+    rmSync(baseDir, { recursive: true, force: true })
   })
   const env = { ...process.env, PYTHONPATH: await libtorrentPackage() }
   const random = new Random(5)
-  const made = async (path: string, version: 'v1' | 'v2' | 'hybrid', pieceLengthBytes?: number) => {
-    const done = await makeTorrent({ path, version, hashing, pieceLengthBytes })
+  const create = async (path: string, version: 'v1' | 'v2' | 'hybrid', pieceLengthBytes?: number) => {
+    const done = await createTorrent({ path, version, hashPool, pieceLengthBytes })
     assert(done.ok, JSON.stringify(done))
     return done.metainfo
   }
   for (let i = 0; i < FOLDERS; i++) {
-    const path = join(home, `folder${i}`)
+    const path = join(baseDir, `folder${i}`)
     mkdirSync(path)
     fill(path, random)
     const output = spawnSync('python3', ['-c', LIBTORRENT, path], { env, encoding: 'utf8' })
-    const [v2, hybrid] = [await made(path, 'v2'), await made(path, 'hybrid')]
-    const ours = [`${'0'.repeat(40)} ${v2.infoHashV2!.toHex()}`]
-    ours.push(`${hybrid.infoHashV1!.toHex()} ${hybrid.infoHashV2!.toHex()}`)
-    assert.deepEqual(output.stdout.trim().split('\n'), ours, `${path}: ${output.stderr}`)
+    const [v2, hybrid] = [await create(path, 'v2'), await create(path, 'hybrid')]
+    const actual = [`${'0'.repeat(40)} ${v2.infoHashV2!.toHex()}`]
+    actual.push(`${hybrid.infoHashV1!.toHex()} ${hybrid.infoHashV2!.toHex()}`)
+    assert.deepEqual(output.stdout.trim().split('\n'), actual, `${path}: ${output.stderr}`)
 
     // mktorrent does not record the executable flag.
     spawnSync('chmod', ['-R', '-x+X', path])
-    const file = join(home, `${i}.torrent`)
+    const file = join(baseDir, `${i}.torrent`)
     const other = spawnSync('mktorrent', ['-l', '16', '-o', file, path])
     if (other.error !== undefined) {
       t.skip('mktorrent: not installed, so only libtorrent was compared')
@@ -80,7 +80,7 @@ test('produces the same info-hashes as libtorrent and mktorrent', async (t: Test
     const read = readMetainfo(readFileSync(file), hash)
     assert(read.ok)
     assert.equal(
-      (await made(path, 'v1', 65_536)).infoHashV1!.toHex(),
+      (await create(path, 'v1', 65_536)).infoHashV1!.toHex(),
       read.metainfo.infoHashV1!.toHex(),
       path,
     )

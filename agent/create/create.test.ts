@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
 import { HashPool } from '../storage/hashing/pool.ts'
-import { type CreatedTorrent, type MakeTorrentOptions, makeTorrent } from './create.ts'
+import { type CreatedTorrent, type CreateTorrentOptions, createTorrent } from './create.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'skep-making-'))
 const hashing = new HashPool()
@@ -29,16 +29,16 @@ write('made/c.run', 16_384)
 write('made/é', 1)
 chmodSync(join(folder, 'made/c.run'), 0o755)
 
-async function made(options: Partial<MakeTorrentOptions> = {}): Promise<CreatedTorrent> {
+async function create(options: Partial<CreateTorrentOptions> = {}): Promise<CreatedTorrent> {
   const path = join(folder, 'made')
-  const done = await makeTorrent({ path, version: 'v1', pieceLengthBytes: 32_768, hashing, ...options })
+  const done = await createTorrent({ path, version: 'v1', pieceLengthBytes: 32_768, hashPool: hashing, ...options })
   assert(done.ok, JSON.stringify(done))
   return done
 }
 
 test('matches the info-hashes that libtorrent and mktorrent compute for the same files', async () => {
-  const hashes = async (version: MakeTorrentOptions['version']): Promise<unknown> => {
-    const { infoHashV1, infoHashV2 } = (await made({ version })).metainfo
+  const hashes = async (version: CreateTorrentOptions['version']): Promise<unknown> => {
+    const { infoHashV1, infoHashV2 } = (await create({ version })).metainfo
     return [infoHashV1?.toHex(), infoHashV2?.toHex()]
   }
   const V2 = '6dad3a15bf40425171719abee856f0c8da2cd461b6dfcdd86af75d2f7e7400ff'
@@ -58,9 +58,9 @@ test('skips links, and includes hidden and system files only on request', async 
   write('mixed/.folder/in-it', 5)
   write('mixed/Thumbs.db', 5)
   symlinkSync('/etc/passwd', join(folder, 'mixed/link'))
-  const names = async (hidden: boolean): Promise<unknown> => {
-    const { metainfo, leftOut } = await made({ path: join(folder, 'mixed'), hidden })
-    return [leftOut, ...metainfo.files.map(({ path }) => path.join('/'))]
+  const names = async (includeHidden: boolean): Promise<unknown> => {
+    const { metainfo, skippedCount } = await create({ path: join(folder, 'mixed'), includeHidden })
+    return [skippedCount, ...metainfo.files.map(({ path }) => path.join('/'))]
   }
   assert.deepEqual(await names(false), [4, 'kept'])
   assert.deepEqual(await names(true), [1, '.folder/in-it', '.hidden', 'Thumbs.db', 'kept'])
@@ -73,7 +73,7 @@ test('stores the name, trackers and web seeds, and maps a renamed torrent to its
     metainfo,
     names,
     folder: from,
-  } = await made({
+  } = await create({
     ...{ path: join(folder, 'made/b'), name: 'Other', version: 'hybrid', private: true, tiers },
     ...{ webSeeds: ['http://w.example/'], progress: (share) => shares.push(share) },
   })
@@ -102,7 +102,7 @@ test('returns a readable reason for invalid input', async () => {
     [{ name: 'two\nlines' }, /some clients reject/],
     [{ name: 'a/b' }, /contains "\/"/],
   ] as const) {
-    const done = await makeTorrent({ path: join(folder, 'made'), version: 'v1', hashing, ...options })
+    const done = await createTorrent({ path: join(folder, 'made'), version: 'v1', hashPool: hashing, ...options })
     assert(!done.ok && reason.test(done.reason), JSON.stringify(done))
   }
 })
@@ -112,6 +112,6 @@ test('fails if a file changes while it is being hashed', async () => {
   write('changing/b', 100_000)
   const path = join(folder, 'changing')
   const progress = (): void => write('changing/a', 99_999)
-  const done = await makeTorrent({ path, version: 'v2', hashing, progress })
+  const done = await createTorrent({ path, version: 'v2', hashPool: hashing, progress })
   assert(!done.ok && /changed during hashing/.test(done.reason), JSON.stringify(done))
 })

@@ -27,7 +27,7 @@ import {
   type Version,
 } from './info.ts'
 
-export type MakeTorrentOptions = {
+export type CreateTorrentOptions = {
   readonly [Word in keyof TorrentFields]?: TorrentFields[Word] | undefined
 } & {
   /** The file or directory, with symbolic links resolved. */
@@ -36,8 +36,8 @@ export type MakeTorrentOptions = {
   /** By default, it is chosen from the total size. */
   readonly pieceLengthBytes?: number | undefined
   /** Include hidden and system files. */
-  readonly hidden?: boolean | undefined
-  readonly hashing: HashPool
+  readonly includeHidden?: boolean | undefined
+  readonly hashPool: HashPool
   /** Called with a fraction from 0 to 1, at most 100 times. */
   readonly progress?: (share: number) => void
   /** Cancels creation, which then rejects with the signal's reason. */
@@ -57,7 +57,7 @@ export type CreatedTorrent = {
    */
   readonly names: ReadonlyMap<number, string>
   /** Number of skipped entries, such as hidden files and links. */
-  readonly leftOut: number
+  readonly skippedCount: number
 }
 
 const MAX_OPEN_FILES = 64
@@ -65,23 +65,23 @@ const MAX_OPEN_FILES = 64
 const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
 
 /** Creates a torrent. For invalid input, returns `ok: false` with a message for the user. */
-export async function makeTorrent(
-  options: MakeTorrentOptions,
+export async function createTorrent(
+  options: CreateTorrentOptions,
 ): Promise<CreatedTorrent | { readonly ok: false; readonly reason: string }> {
   try {
-    return await make(options)
+    return await buildTorrent(options)
   } catch (error) {
     if (error instanceof InvalidSourceError) return { ok: false, reason: error.message }
     throw error
   }
 }
 
-async function make(options: MakeTorrentOptions): Promise<CreatedTorrent> {
+async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorrent> {
   const { path, version } = options
-  const sources = await findFiles(path, options.hidden ?? false)
+  const sources = await findFiles(path, options.includeHidden ?? false)
   const sizeBytes = sources.files.reduce((sum, { lengthBytes }) => sum + lengthBytes, 0)
   if (sizeBytes === 0)
-    throw new InvalidSourceError(`${path}: no data to publish${leftOutText(sources.leftOut)}`)
+    throw new InvalidSourceError(`${path}: no data to publish${skippedText(sources.skippedCount)}`)
   const pieceLengthBytes = options.pieceLengthBytes ?? pieceLengthFor(sizeBytes)
   const problem = pieceLengthError(pieceLengthBytes, sizeBytes)
   if (problem !== null) throw new InvalidSourceError(problem)
@@ -93,7 +93,7 @@ async function make(options: MakeTorrentOptions): Promise<CreatedTorrent> {
   if (version === 'v1') for (const file of sources.files) checkPortable([name, ...file.path])
   const layout = new Layout(layOut(sources, name, pieceLengthBytes, version))
   const sourcePaths = sources.files.map((file) => join(basename(path), ...file.path))
-  const sums = await hashAll(options, layout, sourcePaths)
+  const hashes = await hashAll(options, layout, sourcePaths)
   for (const file of sources.files) if (hasChanged(path, file)) throw changed(join(path, ...file.path))
   const fields: TorrentFields = {
     ...{
@@ -104,15 +104,15 @@ async function make(options: MakeTorrentOptions): Promise<CreatedTorrent> {
     },
     ...{ comment: options.comment, createdBy: options.createdBy, createdAt: options.createdAt },
   }
-  const bytes = torrentOf(layout.contents, sums, fields, hash)
+  const bytes = torrentOf(layout.contents, hashes, fields, hash)
   const read = readMetainfo(bytes, hash)
   if (!read.ok) throw new InvalidSourceError(`cannot create a torrent from ${path}: ${read.reason}`)
   const { metainfo } = read
-  const real = [...metainfo.files.keys()].filter((file) => !metainfo.files[file]!.padding)
-  const usual = await defaultPaths(metainfo, dirname(path))
-  const elsewhere = real.map((file, i) => [file, sourcePaths[i]!] as const)
-  const names = new Map(elsewhere.filter(([file, where]) => usual[file] !== where))
-  return { ok: true, bytes, metainfo, folder: dirname(path), names, leftOut: sources.leftOut }
+  const dataFiles = [...metainfo.files.keys()].filter((file) => !metainfo.files[file]!.padding)
+  const defaults = await defaultPaths(metainfo, dirname(path))
+  const sourceByFile = dataFiles.map((file, i) => [file, sourcePaths[i]!] as const)
+  const names = new Map(sourceByFile.filter(([file, sourcePath]) => defaults[file] !== sourcePath))
+  return { ok: true, bytes, metainfo, folder: dirname(path), names, skippedCount: sources.skippedCount }
 }
 
 /** aria2 1.36 rejects a torrent with a tab or line break in a name; Transmission 3.00 rejects the others. */
@@ -127,7 +127,7 @@ function checkPortable(path: readonly string[]): void {
     )
 }
 
-const leftOutText = (count: number): string =>
+const skippedText = (count: number): string =>
   count === 0 ? '' : ` (${count} hidden files or links are left out)`
 
 function hasChanged(folder: string, before: Source): boolean {
@@ -143,15 +143,15 @@ const changed = (path: string): InvalidSourceError =>
  * `path`.
  */
 async function hashAll(
-  { path, version, hashing, progress, signal = new AbortController().signal }: MakeTorrentOptions,
+  { path, version, hashPool, progress, signal = new AbortController().signal }: CreateTorrentOptions,
   layout: Layout,
   sourcePaths: readonly string[],
 ): Promise<{ sha1: Uint8Array | null; roots: Uint8Array | null }> {
   const { piecesCount, files } = layout.contents
   const sha1 = version === 'v2' ? null : new Uint8Array(piecesCount * HASH_BYTES.sha1)
   const roots = version === 'v1' ? null : new Uint8Array(piecesCount * NODE_BYTES)
-  const real = [...files.keys()].filter((file) => !files[file]!.padding)
-  const names = new Map(real.map((file, i) => [file, sourcePaths[i]!]))
+  const dataFiles = [...files.keys()].filter((file) => !files[file]!.padding)
+  const names = new Map(dataFiles.map((file, i) => [file, sourcePaths[i]!]))
   const handles = new Handles(MAX_OPEN_FILES)
   const ledger = new Ledger(layout.contents, null)
   ledger.files = files.map((_, file) => ({
@@ -165,9 +165,9 @@ async function hashAll(
   let [done, reported] = [0, 0]
   let unread = -1
   await hashPieces({
-    ...{ files: folder, pool: hashing, signal },
+    ...{ files: folder, pool: hashPool, signal },
     pieces: Uint32Array.from({ length: piecesCount }, (_, piece) => piece),
-    sums: version === 'v1' ? 'sha1' : version === 'v2' ? 'tree' : 'both',
+    hashes: version === 'v1' ? 'sha1' : version === 'v2' ? 'merkle' : 'both',
     hashed(piece, sum) {
       if (sum === null) unread = piece
       else {

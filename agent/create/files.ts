@@ -18,7 +18,7 @@ export type Sources = {
   readonly folder: boolean
   readonly files: readonly Source[]
   /** Number of skipped entries: hidden files, system files, links and special files. */
-  readonly leftOut: number
+  readonly skippedCount: number
 }
 
 /** Thrown if a torrent cannot be created from the given files. */
@@ -43,25 +43,25 @@ export async function findFiles(path: string, hidden: boolean): Promise<Sources>
   const top = await lstat(path, { bigint: true }).catch((error: Error) => {
     throw new InvalidSourceError(error.message)
   })
-  if (top.isFile()) return { folder: false, files: [sourceAt(path, [])], leftOut: 0 }
+  if (top.isFile()) return { folder: false, files: [sourceAt(path, [])], skippedCount: 0 }
   if (!top.isDirectory()) throw new InvalidSourceError(`${path} is not a regular file or directory`)
   const files: Source[] = []
-  let leftOut = 0
+  let skippedCount = 0
   const walk = async (below: readonly string[]): Promise<void> => {
     if (below.length > MAX_DEPTH)
       throw new InvalidSourceError(`directories are nested more than ${MAX_DEPTH} levels deep`)
     const entries = await readdir(join(path, ...below), { withFileTypes: true, encoding: 'buffer' })
     for (const entry of entries.sort((a, b) => Buffer.compare(a.name, b.name))) {
       const name = nameOf(entry, join(path, ...below))
-      if (name.startsWith('.skep-') || (isHidden(name) && !hidden)) leftOut++
+      if (name.startsWith('.skep-') || (isHidden(name) && !hidden)) skippedCount++
       else if (entry.isDirectory()) await walk([...below, name])
       else if (entry.isFile()) files.push(sourceAt(path, [...below, name]))
-      else leftOut++
+      else skippedCount++
       if (files.length > MAX_FILES) throw new InvalidSourceError(`more than ${MAX_FILES} files`)
     }
   }
   await walk([])
-  return { folder: true, files, leftOut }
+  return { folder: true, files, skippedCount }
 }
 
 /** Decodes a file name. Torrents require UTF-8, but a file system allows any bytes. */

@@ -58,10 +58,10 @@ export function layOut(
   pieceLengthBytes: number,
   version: Version,
 ): Contents {
-  const laid: ContentFile[] = []
+  const laidOut: ContentFile[] = []
   let lengthBytes = 0
   const add = (path: readonly string[], length: number, executable: boolean, padding: boolean): void => {
-    laid.push({ path, lengthBytes: length, offsetBytes: lengthBytes, executable, padding, piecesRoot: null })
+    laidOut.push({ path, lengthBytes: length, offsetBytes: lengthBytes, executable, padding, piecesRoot: null })
     lengthBytes += length
   }
   for (const file of files) {
@@ -70,7 +70,7 @@ export function layOut(
     if (version !== 'v1' && folder && gap > 0) add(['.pad', String(gap)], gap, false, true)
   }
   return {
-    ...{ name, folder, files: laid, lengthBytes, pieceLengthBytes, private: false },
+    ...{ name, folder, files: laidOut, lengthBytes, pieceLengthBytes, private: false },
     piecesCount: Math.ceil(lengthBytes / pieceLengthBytes),
     // Placeholders. These values are not known yet, and hashing does not use them.
     ...{

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
-import { hostPortOf, isNeighbour, mayReferTo, newReach } from './address-policy.ts'
+import { hostPortOf, isNeighbor, mayReferTo, newAddressPolicy } from './address-policy.ts'
 
 const network = (address: string, bits: number) => ({
   prefix: (parseIPv4(address) ?? parseIPv6(address))!,
@@ -15,13 +15,13 @@ const network = (address: string, bits: number) => ({
 const OWN_NETWORKS = [network('192.168.5.7', 24), network('fd00:5::7', 64)]
 
 test('classifies addresses by scope and decides whether a torrent may reach them', async () => {
-  const reach = newReach([], () => OWN_NETWORKS)
+  const addressPolicy = newAddressPolicy([], () => OWN_NETWORKS)
   await runCases(new URL('testdata/reach.txt', import.meta.url), (c) =>
     c.input
       .split('\n')
       .map((line) => line.split(/\s/)[0]!)
       .map((address) => {
-        const refused = reach.refusal(address, { host: address, port: 80 }) !== null
+        const refused = addressPolicy.rejectionReason(address, { host: address, port: 80 }) !== null
         return `${address.padEnd(32)}${scopeOf(address).padEnd(12)}${refused ? 'no' : 'yes'}`
       })
       .join('\n'),
@@ -29,47 +29,47 @@ test('classifies addresses by scope and decides whether a torrent may reach them
 })
 
 test('allows a host and port that the user configured, but no other port or name for it', async () => {
-  const named = ['udp://127.0.0.1:6969/announce', 'http://Tracker.lan/announce', 'http://[::1]:8168/']
+  const allowedUrls = ['udp://127.0.0.1:6969/announce', 'http://Tracker.lan/announce', 'http://[::1]:8168/']
   const names: Record<string, string[]> = { 'tracker.lan': ['10.1.1.1'], 'rebound.example': ['10.1.1.1'] }
-  const reach = newReach(
-    named,
+  const addressPolicy = newAddressPolicy(
+    allowedUrls,
     () => OWN_NETWORKS,
     async (host) => names[host] ?? [],
   )
-  const ok = async (url: string) => (await reach.resolve(hostPortOf(url)!)).ok
+  const ok = async (url: string) => (await addressPolicy.resolve(hostPortOf(url)!)).ok
   assert.equal(await ok('udp://127.0.0.1:6969'), true)
   assert.equal(await ok('udp://127.0.0.1:5550'), false)
   assert.equal(await ok('http://tracker.lan/'), true)
   assert.equal(await ok('http://tracker.lan:8080/'), false)
   assert.equal(await ok('http://[::1]:8168/announce'), true)
   assert.equal(await ok('http://rebound.example/'), false)
-  reach.name(['udp://127.0.0.1:5550/'])
+  addressPolicy.allow(['udp://127.0.0.1:5550/'])
   assert.equal(await ok('udp://127.0.0.1:5550'), true)
-  assert.deepEqual(await reach.resolve(hostPortOf('udp://10.0.0.1:1')!), {
+  assert.deepEqual(await addressPolicy.resolve(hostPortOf('udp://10.0.0.1:1')!), {
     ...{ ok: false, reason: '10.0.0.1 is a private address; allow it with --tracker' },
   })
-  assert.deepEqual(await reach.resolve(hostPortOf('http://rebound.example/')!), {
+  assert.deepEqual(await addressPolicy.resolve(hostPortOf('http://rebound.example/')!), {
     ok: false,
     reason: 'rebound.example resolves to 10.1.1.1, which is a private address; allow it with --tracker',
   })
 })
 
 test('returns only the allowed addresses of a name that also resolves to forbidden ones', async () => {
-  const reach = newReach(
+  const addressPolicy = newAddressPolicy(
     [],
     () => OWN_NETWORKS,
     async () => ['127.0.0.1', '8.8.8.8', '::ffff:10.0.0.1', '2606:4700::1'],
   )
-  assert.deepEqual(await reach.resolve({ host: 'mixed.example', port: 80 }), {
+  assert.deepEqual(await addressPolicy.resolve({ host: 'mixed.example', port: 80 }), {
     ok: true,
     addresses: ['8.8.8.8', '2606:4700::1'],
   })
 })
 
 test('treats a link-local address with a zone ID as a neighbor', () => {
-  assert.equal(isNeighbour('fe80::1%eth0', []), true)
-  assert.equal(isNeighbour('fe80::1', []), false)
-  assert.equal(isNeighbour('2001:db8::1%eth0', []), false)
+  assert.equal(isNeighbor('fe80::1%eth0', []), true)
+  assert.equal(isNeighbor('fe80::1', []), false)
+  assert.equal(isNeighbor('2001:db8::1%eth0', []), false)
 })
 
 test('rejects peers whose address scope is more local than that of their source', () => {

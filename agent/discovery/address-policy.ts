@@ -34,18 +34,18 @@ export type Resolved =
   | { readonly ok: true; readonly addresses: readonly string[] }
   | { readonly ok: false; readonly reason: string }
 
-export type Reach = {
+export type AddressPolicy = {
   /**
    * Allows the hosts and ports of URLs that the user configured, such as with `--tracker`, whatever they
    * resolve to.
    */
-  name(urls: readonly string[]): void
-  isNamed(hostPort: HostPort): boolean
+  allow(urls: readonly string[]): void
+  isAllowlisted(hostPort: HostPort): boolean
   /**
    * Returns null if the address may be dialed. Otherwise returns the reason, phrased to follow the address
    * ("is a ...").
    */
-  refusal(address: string, hostPort: HostPort): string | null
+  rejectionReason(address: string, hostPort: HostPort): string | null
   /** Resolves the host and filters its addresses. Callers must dial these addresses, not the name. */
   resolve(hostPort: HostPort): Promise<Resolved>
 }
@@ -82,10 +82,10 @@ function ownNetworks(): readonly Network[] {
 }
 
 /** True if the address is loopback or on a network that this machine is attached to. */
-export function isNeighbour(address: string, networks: readonly Network[] = ownNetworks()): boolean {
+export function isNeighbor(address: string, networks: readonly Network[] = ownNetworks()): boolean {
   // An address with a zone ID was received on one of our links.
-  const [plain, zone] = address.split('%') as [string, string?]
-  const bytes = bytesOf(plain)
+  const [withoutZone, zone] = address.split('%') as [string, string?]
+  const bytes = bytesOf(withoutZone)
   if (bytes === null) return false
   return (
     (zone !== undefined && scopeOfBytes(bytes) === 'link-local') ||
@@ -98,38 +98,38 @@ export function isNeighbour(address: string, networks: readonly Network[] = ownN
 const MAX_ADDRESSES = 16
 
 /** Creates the policy. `named` is passed to `Reach.name`. The other parameters are for tests. */
-export function newReach(
-  named: readonly string[],
+export function newAddressPolicy(
+  allowedUrls: readonly string[],
   networks: () => readonly Network[] = ownNetworks,
   names: Lookup = createDnsCache(),
-): Reach {
+): AddressPolicy {
   const allowedHostPorts = new Set<string>()
-  const name = (urls: readonly string[]): void => {
+  const allow = (urls: readonly string[]): void => {
     for (const hostPort of urls.map(hostPortOf))
       if (hostPort !== null) allowedHostPorts.add(`${hostPort.host} ${hostPort.port}`)
   }
-  name(named)
-  const isNamed = ({ host, port }: HostPort): boolean => allowedHostPorts.has(`${host.toLowerCase()} ${port}`)
-  const refusal = (address: string, hostPort: HostPort): string | null => {
+  allow(allowedUrls)
+  const isAllowlisted = ({ host, port }: HostPort): boolean => allowedHostPorts.has(`${host.toLowerCase()} ${port}`)
+  const rejectionReason = (address: string, hostPort: HostPort): string | null => {
     const bytes = bytesOf(address)
     const scope = scopeOf(address)
     if (scope === 'global') return null
     if (bytes === null || scope === 'never') return 'is not a valid unicast address'
-    if (isNamed(hostPort)) return null
-    if (scope === 'private' && isNeighbour(address, networks())) return null
+    if (isAllowlisted(hostPort)) return null
+    if (scope === 'private' && isNeighbor(address, networks())) return null
     return `is a ${scope} address; allow it with --tracker`
   }
   return {
-    name,
-    isNamed,
-    refusal,
+    allow,
+    isAllowlisted,
+    rejectionReason,
     async resolve(hostPort) {
       const found = bytesOf(hostPort.host) === null ? await names(hostPort.host) : [hostPort.host]
-      const addresses = new Set(found.filter((address) => refusal(address, hostPort) === null))
+      const addresses = new Set(found.filter((address) => rejectionReason(address, hostPort) === null))
       if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, MAX_ADDRESSES) }
       const [first] = found
-      const leads = first === hostPort.host ? '' : `resolves to ${first}, which `
-      const reason = first === undefined ? 'cannot be resolved' : `${leads}${refusal(first, hostPort)}`
+      const resolvesTo = first === hostPort.host ? '' : `resolves to ${first}, which `
+      const reason = first === undefined ? 'cannot be resolved' : `${resolvesTo}${rejectionReason(first, hostPort)}`
       return { ok: false, reason: `${hostPort.host} ${reason}` }
     },
   }

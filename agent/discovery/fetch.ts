@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { unzip } from 'node:zlib'
 import { decode } from '@skep/wire/bittorrent/bencode.ts'
 import { REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
-import { type HostPort, hostPortOf, type Reach } from './address-policy.ts'
+import { type HostPort, hostPortOf, type AddressPolicy } from './address-policy.ts'
 
 /** Delay before the next address is tried in parallel. */
 const FALLBACK_DELAY_MS = 1500
@@ -18,9 +18,9 @@ const MAX_REDIRECTS = 5
 const REDIRECTS = new Set([301, 302, 303, 307, 308])
 
 export type FetchLimits = {
-  readonly reach: Reach
+  readonly addressPolicy: AddressPolicy
   /** Maximum body size, both before and after decompression. */
-  readonly bytesMost: number
+  readonly maxBytes: number
   /** Timeout for the whole fetch, including redirects. */
   readonly timeoutMs: number
   /** Restricts the request to this address family. */
@@ -57,19 +57,19 @@ class FetchError extends Error {
  * Fetches a URL within the given limits. Never rejects. Any HTTP status counts as success and is left to the
  * caller.
  */
-export async function fetchWithin(url: string, limits: FetchLimits): Promise<Fetched> {
+export async function fetchWithLimits(url: string, limits: FetchLimits): Promise<Fetched> {
   // The timer of `AbortSignal.timeout` cannot be cleared and would wake the process long after the response.
   const timeout = new AbortController()
   const timer = setTimeout(() => timeout.abort(), limits.timeoutMs).unref()
   const signal =
     limits.signal === undefined ? timeout.signal : AbortSignal.any([timeout.signal, limits.signal])
   try {
-    const { answer, address } = await open(url, { ...limits, signal })
-    const { statusCode = 0, headers } = answer
+    const { response, address } = await open(url, { ...limits, signal })
+    const { statusCode = 0, headers } = response
     return {
-      ...{ ok: true, status: statusCode, address, bytes: await readBody(answer, limits.bytesMost) },
+      ...{ ok: true, status: statusCode, address, bytes: await readBody(response, limits.maxBytes) },
       type: (headers['content-type'] ?? '').split(';')[0]!.trim().toLowerCase(),
-      retryAfterSeconds: retryAfter(answer),
+      retryAfterSeconds: retryAfter(response),
     }
   } catch (error) {
     if (timeout.signal.aborted)
@@ -85,7 +85,7 @@ export async function fetchWithin(url: string, limits: FetchLimits): Promise<Fet
 export const retryAfter = ({ headers }: IncomingMessage): number | null =>
   /^\d{1,9}$/.test(headers['retry-after'] ?? '') ? Number(headers['retry-after']) : null
 
-export type HttpRequestOptions = Pick<FetchLimits, 'reach' | 'family' | 'headers' | 'agents'> & {
+export type HttpRequestOptions = Pick<FetchLimits, 'addressPolicy' | 'family' | 'headers' | 'agents'> & {
   readonly signal: AbortSignal
 }
 
@@ -100,18 +100,18 @@ export async function open(first: string, limits: HttpRequestOptions): Promise<O
       throw new FetchError('not an http:// or https:// URL')
     const hostPort = hostPortOf(url.href)
     if (hostPort === null) throw new FetchError('the URL has no valid host and port')
-    const resolved = await limits.reach.resolve(hostPort)
+    const resolved = await limits.addressPolicy.resolve(hostPort)
     if (!resolved.ok) throw new FetchError(resolved.reason)
     const { family } = limits
     const addresses = resolved.addresses.filter((one) => !family || one.includes(':') === (family === 6))
     if (addresses.length === 0) throw new FetchError(`${hostPort.host} has no IPv${family} address`)
     const from = url
-    const { answer, address } = await raceAddresses(addresses, limits.signal, (one, signal) =>
+    const { response, address } = await raceAddresses(addresses, limits.signal, (one, signal) =>
       sendRequest(from, hostPort, one, { ...limits, signal }),
     )
-    const { statusCode = 0, headers } = answer
-    if (!REDIRECTS.has(statusCode) || headers.location === undefined) return { answer, address }
-    answer.destroy()
+    const { statusCode = 0, headers } = response
+    if (!REDIRECTS.has(statusCode) || headers.location === undefined) return { response, address }
+    response.destroy()
     if (/^magnet:/i.test(headers.location)) {
       const failed = new FetchError(`${hostPort.host} redirects to a magnet link`)
       // Node decodes headers as Latin-1, but servers send unescaped names in UTF-8.
@@ -125,7 +125,7 @@ export async function open(first: string, limits: HttpRequestOptions): Promise<O
   }
 }
 
-export type OpenedResponse = { readonly answer: IncomingMessage; readonly address: string }
+export type OpenedResponse = { readonly response: IncomingMessage; readonly address: string }
 
 /**
  * Tries the addresses in order, starting the next when one fails or is slow. Resolves to the first response
@@ -144,13 +144,13 @@ function raceAddresses(
       clearTimeout(timer)
       const address = addresses[attempts.length]
       if (address === undefined) return
-      const own = new AbortController()
-      attempts.push(own)
+      const attemptAbort = new AbortController()
+      attempts.push(attemptAbort)
       if (attempts.length < addresses.length) timer = setTimeout(next, FALLBACK_DELAY_MS)
-      sendRequest(address, AbortSignal.any([signal, own.signal])).then(
+      sendRequest(address, AbortSignal.any([signal, attemptAbort.signal])).then(
         (opened) => {
           clearTimeout(timer)
-          for (const other of attempts) if (other !== own) other.abort()
+          for (const other of attempts) if (other !== attemptAbort) other.abort()
           resolve(opened)
         },
         (error: Error) => {
@@ -172,12 +172,12 @@ async function sendRequest(
   limits: HttpRequestOptions,
 ): Promise<OpenedResponse> {
   const secure = url.protocol === 'https:'
-  const named = hostPort.host !== address
+  const isHostName = hostPort.host !== address
   const send = (): ClientRequest =>
     (secure ? requestHttps : requestHttp)({
       ...{ host: address, port: hostPort.port, path: url.pathname + url.search, signal: limits.signal },
       ...(url.username === '' ? {} : { auth: decodeURIComponent(`${url.username}:${url.password}`) }),
-      ...(secure && named ? { servername: hostPort.host } : {}),
+      ...(secure && isHostName ? { servername: hostPort.host } : {}),
       ...(limits.agents === undefined ? {} : { agent: limits.agents[url.protocol] }),
       // Other clients accept sloppy headers, such as lines that end without CR. Nothing is forwarded from
       // here, so request smuggling, which the strict parser prevents, does not apply.
@@ -195,8 +195,8 @@ async function sendRequest(
     })
     sent.end()
     try {
-      const [answer] = (await once(sent, 'response')) as [IncomingMessage]
-      return { answer, address }
+      const [response] = (await once(sent, 'response')) as [IncomingMessage]
+      return { response, address }
     } catch (error) {
       // The server may close a keep-alive connection just as it is reused. Retry in that case.
       if (!sent.reusedSocket || limits.signal.aborted) throw error
@@ -204,14 +204,14 @@ async function sendRequest(
   }
 }
 
-async function readBody(answer: IncomingMessage, bytesMost: number): Promise<Uint8Array> {
+async function readBody(response: IncomingMessage, maxBytes: number): Promise<Uint8Array> {
   const chunks: Buffer[] = []
   let length = 0
   try {
-    for await (const chunk of answer as AsyncIterable<Buffer>) {
+    for await (const chunk of response as AsyncIterable<Buffer>) {
       length += chunk.length
-      if (length > bytesMost)
-        throw new FetchError(`the response is larger than the limit of ${bytesMost} bytes`)
+      if (length > maxBytes)
+        throw new FetchError(`the response is larger than the limit of ${maxBytes} bytes`)
       chunks.push(chunk)
     }
   } catch (error) {
@@ -220,10 +220,10 @@ async function readBody(answer: IncomingMessage, bytesMost: number): Promise<Uin
     if (!isClosed || !decode(Buffer.concat(chunks), REPLY_LIMITS).ok) throw error
   }
   const body = Buffer.concat(chunks)
-  if (!/^((x-)?gzip|deflate)$/i.test(answer.headers['content-encoding'] ?? '')) return body
-  return promisify(unzip)(body, { maxOutputLength: bytesMost }).catch(() => {
+  if (!/^((x-)?gzip|deflate)$/i.test(response.headers['content-encoding'] ?? '')) return body
+  return promisify(unzip)(body, { maxOutputLength: maxBytes }).catch(() => {
     throw new FetchError(
-      `the compressed response is invalid, or expands past the limit of ${bytesMost} bytes`,
+      `the compressed response is invalid, or expands past the limit of ${maxBytes} bytes`,
     )
   })
 }

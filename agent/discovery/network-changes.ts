@@ -18,24 +18,24 @@ export class NetworkChangeDetector {
    * Records an observation and returns true if the agent should re-announce. `addresses` is empty while
    * offline. `realMs` advances during suspend and `awakeMs` does not.
    */
-  seen(addresses: string, realMs: number, awakeMs: number): boolean {
+  observe(addresses: string, realMs: number, awakeMs: number): boolean {
     const offsetMs = realMs - awakeMs
-    const slept = this.offsetMs !== null && offsetMs - this.offsetMs > SUSPEND_THRESHOLD_MS
+    const wasSuspended = this.offsetMs !== null && offsetMs - this.offsetMs > SUSPEND_THRESHOLD_MS
     // While offline, keep the previous state and compare against it once the network is back.
     if (addresses === '') return false
-    const moved = this.addresses !== '' && this.addresses !== addresses
+    const addressChanged = this.addresses !== '' && this.addresses !== addresses
     this.offsetMs = offsetMs
     this.addresses = addresses
-    return moved || slept
+    return addressChanged || wasSuspended
   }
 }
 
 /** Calls `moved` after a suspend or address change. Returns a function that stops watching. */
-export function watchNetworkChanges(moved: () => void): () => void {
+export function watchNetworkChanges(addressChanged: () => void): () => void {
   const moves = new NetworkChangeDetector()
   const poll = async (): Promise<void> => {
     const sourceAddresses = await Promise.all([sourceAddress(4), sourceAddress(6)])
-    if (moves.seen(sourceAddresses.join(' ').trim(), Date.now(), performance.now())) moved()
+    if (moves.observe(sourceAddresses.join(' ').trim(), Date.now(), performance.now())) addressChanged()
   }
   void poll()
   const timer = setInterval(() => void poll(), POLL_MS)

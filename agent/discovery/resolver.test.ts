@@ -11,7 +11,7 @@ test('refreshes cached addresses, and serves saved or stale ones for a day while
   const names = createDnsCache({
     now: () => nowMs,
     saved: { ...saved },
-    look: async () => {
+    lookup: async () => {
       if (servers === null) throw new Error('no name server')
       return servers()
     },

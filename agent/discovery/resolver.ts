@@ -17,18 +17,18 @@ const MAX_NAMES = 4096
 type CacheEntry = {
   /** Result of the last successful lookup. */
   addresses: readonly string[]
-  foundMs: number
+  resolvedAtMs: number
   /** No new lookup is made before this time. */
-  untilMs: number
-  asking: Promise<readonly string[]> | null
+  expiresAtMs: number
+  pending: Promise<readonly string[]> | null
 }
 
 export type Lookup = (host: string) => Promise<readonly string[]>
 
 const systemLookup: Lookup = async (host) => (await lookup(host, { all: true })).map(({ address }) => address)
 
-export type NamesOptions = {
-  readonly look?: Lookup
+export type DnsCacheOptions = {
+  readonly lookup?: Lookup
   /** Returns the time in milliseconds. */
   readonly now?: () => number
   /** Results from an earlier run, served while lookups fail. */
@@ -41,38 +41,38 @@ export type NamesOptions = {
  * Creates a caching resolver; use one per process. It resolves to a possibly empty list and never rejects.
  */
 export function createDnsCache({
-  look = systemLookup,
+  lookup = systemLookup,
   now = () => performance.now(),
   saved = {},
   onFound,
-}: NamesOptions = {}): Lookup {
+}: DnsCacheOptions = {}): Lookup {
   const names = new Map<string, CacheEntry>()
   for (const [host, addresses] of Object.entries(saved))
-    names.set(host, { addresses, foundMs: now(), untilMs: 0, asking: null })
+    names.set(host, { addresses, resolvedAtMs: now(), expiresAtMs: 0, pending: null })
   const limit = limitConcurrency(MAX_CONCURRENT_LOOKUPS)
   const refresh = async (host: string, entry: CacheEntry): Promise<readonly string[]> => {
     try {
-      const addresses = await limit(() => look(host))
+      const addresses = await limit(() => lookup(host))
       if (String(addresses) !== String(entry.addresses)) onFound?.(host, addresses)
       entry.addresses = addresses
-      entry.foundMs = now()
-      entry.untilMs = now() + TTL_MS
+      entry.resolvedAtMs = now()
+      entry.expiresAtMs = now() + TTL_MS
     } catch {
-      if (now() - entry.foundMs > STALE_MS) entry.addresses = []
-      entry.untilMs = now() + NEGATIVE_TTL_MS
+      if (now() - entry.resolvedAtMs > STALE_MS) entry.addresses = []
+      entry.expiresAtMs = now() + NEGATIVE_TTL_MS
     } finally {
-      entry.asking = null
+      entry.pending = null
     }
     return entry.addresses
   }
   return (host) => {
     let entry = names.get(host)
     if (entry === undefined) {
-      entry = { addresses: [], foundMs: Number.NEGATIVE_INFINITY, untilMs: 0, asking: null }
+      entry = { addresses: [], resolvedAtMs: Number.NEGATIVE_INFINITY, expiresAtMs: 0, pending: null }
       names.set(host, entry)
       if (names.size > MAX_NAMES) names.delete(names.keys().next().value!)
     }
-    if (entry.asking === null && now() < entry.untilMs) return Promise.resolve(entry.addresses)
-    return (entry.asking ??= refresh(host, entry))
+    if (entry.pending === null && now() < entry.expiresAtMs) return Promise.resolve(entry.addresses)
+    return (entry.pending ??= refresh(host, entry))
   }
 }

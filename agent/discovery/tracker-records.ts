@@ -16,7 +16,7 @@ const MAX_HOSTS = 4096
 /** Local names, which have no such records. */
 const LOCAL_NAME = /^[^.]+$|\.(local|localhost|internal|home\.arpa)$/i
 
-type CacheEntry = { runs: readonly TrackerPort[] | null; untilMs: number; asking: Promise<void> | null }
+type CacheEntry = { ports: readonly TrackerPort[] | null; expiresAtMs: number; pending: Promise<void> | null }
 
 export class TrackerRecords {
   private readonly hosts = new Map<string, CacheEntry>()
@@ -31,34 +31,34 @@ export class TrackerRecords {
    * Returns the trackers that the host declares, or null if it has no record or the lookup is still pending.
    * Never rejects.
    */
-  async of(host: string): Promise<readonly TrackerPort[] | null> {
+  async lookup(host: string): Promise<readonly TrackerPort[] | null> {
     if (isIP(host) !== 0 || LOCAL_NAME.test(host)) return null
     let entry = this.hosts.get(host)
     if (entry === undefined) {
-      entry = { runs: null, untilMs: 0, asking: null }
+      entry = { ports: null, expiresAtMs: 0, pending: null }
       this.hosts.set(host, entry)
       if (this.hosts.size > MAX_HOSTS) this.hosts.delete(this.hosts.keys().next().value!)
     }
-    if (entry.asking === null && performance.now() < entry.untilMs) return entry.runs
-    entry.asking ??= this.query(host, entry)
+    if (entry.pending === null && performance.now() < entry.expiresAtMs) return entry.ports
+    entry.pending ??= this.query(host, entry)
     const { promise: timeout, resolve } = Promise.withResolvers<void>()
     const timer = setTimeout(resolve, MAX_WAIT_MS)
-    await Promise.race([entry.asking, timeout])
+    await Promise.race([entry.pending, timeout])
     clearTimeout(timer)
-    return entry.runs
+    return entry.ports
   }
 
   private async query(host: string, entry: CacheEntry): Promise<void> {
     try {
       const records = await this.resolver.resolveTxt(host)
-      entry.runs = readTrackerRecord(records.map((parts) => parts.join('')))
-      entry.untilMs = performance.now() + TTL_MS
+      entry.ports = readTrackerRecord(records.map((parts) => parts.join('')))
+      entry.expiresAtMs = performance.now() + TTL_MS
     } catch (error) {
       const isNone = ['ENODATA', 'ENOTFOUND'].includes((error as NodeJS.ErrnoException).code ?? '')
-      if (isNone) entry.runs = null
-      entry.untilMs = performance.now() + (isNone ? TTL_MS : FAILURE_TTL_MS)
+      if (isNone) entry.ports = null
+      entry.expiresAtMs = performance.now() + (isNone ? TTL_MS : FAILURE_TTL_MS)
     } finally {
-      entry.asking = null
+      entry.pending = null
     }
   }
 

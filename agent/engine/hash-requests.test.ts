@@ -12,14 +12,14 @@ import { type TestContext, test } from 'node:test'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { decodeHandshake, encodeHandshake, HANDSHAKE_BYTES } from '@skep/wire/bittorrent/peer-wire.ts'
 import { Disk } from '../storage/io/disk.ts'
-import { makeTorrent } from '../create/create.ts'
-import { openPeers, type Peers } from './peer-manager.ts'
+import { createTorrent } from '../create/create.ts'
+import { openPeerManager, type PeerManager } from './peer-manager.ts'
 
 const PIECE_BYTES = 4 * 1024 * 1024
 
-async function agent(t: TestContext): Promise<Peers> {
+async function agent(t: TestContext): Promise<PeerManager> {
   const disk = new Disk({ memoryBytes: 16 * 1024 * 1024 })
-  const peers = await openPeers({ disk, listenHost: '127.0.0.1', listenPort: 0 })
+  const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0 })
   t.after(async () => {
     await peers.stop()
     await disk.close()
@@ -29,54 +29,54 @@ async function agent(t: TestContext): Promise<Peers> {
 
 for (const version of ['v2', 'hybrid'] as const)
   test(`bans the sender of a corrupt block (${version})`, async (t) => {
-    const home = mkdtempSync(join(tmpdir(), 'skep-hashes-'))
-    const place = (name: string): string => join(home, name)
-    for (const name of ['honest', 'liar', 'leecher']) mkdirSync(place(name))
+    const baseDir = mkdtempSync(join(tmpdir(), 'skep-hashes-'))
+    const pathOf = (name: string): string => join(baseDir, name)
+    for (const name of ['honest', 'liar', 'leecher']) mkdirSync(pathOf(name))
     const [honest, liar, leecher] = [await agent(t), await agent(t), await agent(t)]
-    t.after(() => rmSync(home, { recursive: true, force: true }))
+    t.after(() => rmSync(baseDir, { recursive: true, force: true }))
     const data = randomBytes(PIECE_BYTES - 5)
-    writeFileSync(place('honest/file'), data)
-    writeFileSync(place('liar/file'), randomBytes(data.length))
-    const path = place('honest/file')
-    const made = await makeTorrent({
+    writeFileSync(pathOf('honest/file'), data)
+    writeFileSync(pathOf('liar/file'), randomBytes(data.length))
+    const path = pathOf('honest/file')
+    const created = await createTorrent({
       path,
       version,
-      hashing: honest.disk.hashing,
+      hashPool: honest.disk.hashPool,
       pieceLengthBytes: PIECE_BYTES,
     })
-    assert(made.ok)
-    const { metainfo } = made
+    assert(created.ok)
+    const { metainfo } = created
     const { pieceLayers } = metainfo
     const common = { infoHashes: swarmHashes(metainfo), contents: metainfo, pieceLayers }
     for (const [peers, name] of [[honest, 'honest'] as const, [liar, 'liar'] as const])
       await peers.open({
         ...common,
-        folder: place(name),
+        folder: pathOf(name),
         published: true,
         hashedSinceMs: Date.now() + 1000,
-        on: { complete: () => {} },
+        events: { onComplete: () => {} },
       })
 
     const complete = Promise.withResolvers<void>()
     const run = await leecher.open({
       ...common,
-      folder: place('leecher'),
-      on: { complete: complete.resolve },
+      folder: pathOf('leecher'),
+      events: { onComplete: complete.resolve },
     })
     // Limit the rate, so that the leaf hashes arrive before the piece is downloaded again.
     run.limit({ down: 4 * PIECE_BYTES, up: null })
-    const heard: string[] = []
-    const hear = run.hear.bind(run)
-    run.hear = (event) => {
-      heard.push(event.kind)
-      hear(event)
+    const eventKinds: string[] = []
+    const handleEvent = run.handleEvent.bind(run)
+    run.handleEvent = (event) => {
+      eventKinds.push(event.kind)
+      handleEvent(event)
     }
     const seeders = [honest, liar].map(({ port }) => ({ address: '127.0.0.1', port }))
-    run.found('manual', seeders)
+    run.addCandidates('manual', seeders)
     await complete.promise
-    assert(readFileSync(place('leecher/file')).equals(data))
+    assert(readFileSync(pathOf('leecher/file')).equals(data))
     // Either peer can be asked first. Hashes from the malicious peer fail their proof.
-    assert(heard.includes('right-sums') || heard.includes('bad-hashes'), 'block hashes were requested')
+    assert(eventKinds.includes('block-hashes') || eventKinds.includes('bad-hashes'), 'block hashes were requested')
     assert.equal(run.torrent.counts.banned, 1)
   })
 
@@ -85,21 +85,21 @@ test('responds with the v2 info-hash to a v1 handshake for a hybrid torrent that
   const peers = await agent(t)
   t.after(() => rmSync(folder, { recursive: true, force: true }))
   writeFileSync(join(folder, 'file'), 'a')
-  const made = await makeTorrent({
+  const created = await createTorrent({
     path: join(folder, 'file'),
     version: 'hybrid',
-    hashing: peers.disk.hashing,
+    hashPool: peers.disk.hashPool,
   })
-  assert(made.ok)
-  const infoHashes = swarmHashes(made.metainfo)
-  await peers.open({ infoHashes, contents: made.metainfo, folder, published: true, on: { complete() {} } })
+  assert(created.ok)
+  const infoHashes = swarmHashes(created.metainfo)
+  await peers.open({ infoHashes, contents: created.metainfo, folder, published: true, events: { onComplete() {} } })
   for (const v2 of [false, true]) {
     const socket = connect(peers.port, '127.0.0.1')
     const flags = { dht: false, fast: false, extended: false, v2 }
     socket.write(encodeHandshake({ infoHash: infoHashes[0]!, peerId: randomBytes(20), ...flags }))
     const [bytes] = await once(socket, 'data')
     socket.destroy()
-    const answered = decodeHandshake(bytes.subarray(0, HANDSHAKE_BYTES))!.infoHash
-    assert.equal(Buffer.compare(answered, infoHashes[Number(v2)]!), 0)
+    const repliedHash = decodeHandshake(bytes.subarray(0, HANDSHAKE_BYTES))!.infoHash
+    assert.equal(Buffer.compare(repliedHash, infoHashes[Number(v2)]!), 0)
   }
 })

@@ -34,10 +34,10 @@ const MAX_READS_PER_PEER = 32
 
 export type HashEvents = {
   /** All piece layers are known, so every piece can be verified and the .torrent file is complete. */
-  complete(): void
-  lied(peer: PeerNumber): void
+  onLayersComplete(): void
+  onInvalidHashes(peer: PeerNumber): void
   /** Delivers the correct 32-byte leaf hashes of a failed piece. */
-  blocks(piece: number, hashes: Uint8Array): void
+  onBlockHashes(piece: number, hashes: Uint8Array): void
   /** Returns the leaf hashes of a piece, or null if the piece is missing or unreadable. */
   read(piece: number): Promise<Uint8Array | null>
 }
@@ -48,30 +48,30 @@ export class HashExchange {
   private readonly infoHashV2: Uint8Array
   private readonly roots: PieceRoots
   private readonly peers: ReadonlyMap<PeerNumber, PeerConnection>
-  private readonly on: HashEvents
+  private readonly events: HashEvents
   /** Outstanding requests, keyed by pieces root, layer and index. */
   private readonly pending = new Map<string, PendingRequest>()
   private rejected = new Set<string>()
   private readonly failedPieces = new Map<string, { readonly piece: number; readonly request: HashRequest }>()
   private reading: Promise<void> = Promise.resolve()
   private reads = 0
-  private readonly readsOf = new WeakMap<PeerConnection, number>()
+  private readonly readsByPeer = new WeakMap<PeerConnection, number>()
   private rejectionsResetAtMs = 0
 
   constructor(
     infoHashV2: Uint8Array,
     roots: PieceRoots,
     peers: ReadonlyMap<PeerNumber, PeerConnection>,
-    on: HashEvents,
+    events: HashEvents,
   ) {
     this.infoHashV2 = infoHashV2
     this.roots = roots
     this.peers = peers
-    this.on = on
+    this.events = events
   }
 
   /** Expires and sends requests. Call it once per second and when a peer connects. */
-  ask(nowMs: number): void {
+  sendRequests(nowMs: number): void {
     if (this.roots.complete && this.failedPieces.size === 0) return
     if (nowMs > this.rejectionsResetAtMs + REJECTION_RESET_MS) {
       this.rejectionsResetAtMs = nowMs
@@ -82,14 +82,14 @@ export class HashExchange {
       if (!this.peers.has(peer) || nowMs > atMs + REQUEST_TIMEOUT_MS) this.pending.delete(key)
       else counts.set(peer, 1 + (counts.get(peer) ?? 0))
     const leafRequests = [...this.failedPieces.values()].map(({ request }) => request)
-    for (const request of [...leafRequests, ...this.roots.wanted(MAX_REQUESTS)]) {
+    for (const request of [...leafRequests, ...this.roots.missingRequests(MAX_REQUESTS)]) {
       const key = keyOf(request)
       if (this.pending.has(key)) continue
-      const peer = this.bestFor(key, counts)
+      const peer = this.pickPeer(key, counts)
       if (peer === null) continue
       counts.set(peer.number, 1 + (counts.get(peer.number) ?? 0))
       this.pending.set(key, { peer: peer.number, atMs: nowMs })
-      peer.tellLong(MESSAGE.hashRequest, encodeHashes(request))
+      peer.sendLongMessage(MESSAGE.hashRequest, encodeHashes(request))
     }
   }
 
@@ -97,22 +97,22 @@ export class HashExchange {
    * Requests the leaf hashes of a failed piece that came from several peers, to identify the sender of the
    * bad block.
    */
-  wrongPiece(piece: number, nowMs: number): void {
-    const request = this.roots.blocksOf(piece)
+  onCorruptPiece(piece: number, nowMs: number): void {
+    const request = this.roots.blockHashRequest(piece)
     if (request === null) return
     this.failedPieces.set(keyOf(request), { piece, request })
     if (this.failedPieces.size > MAX_FAILED_PIECES)
       this.failedPieces.delete(this.failedPieces.keys().next().value!)
-    this.ask(nowMs)
+    this.sendRequests(nowMs)
   }
 
   /** Stops requesting leaf hashes for a piece that has now passed. */
-  rightPiece(piece: number): void {
+  onPieceVerified(piece: number): void {
     for (const [key, failed] of this.failedPieces) if (failed.piece === piece) this.failedPieces.delete(key)
   }
 
   /** Returns the eligible peer with the fewest outstanding requests, or null if there is none. */
-  private bestFor(key: string, counts: ReadonlyMap<PeerNumber, number>): PeerConnection | null {
+  private pickPeer(key: string, counts: ReadonlyMap<PeerNumber, number>): PeerConnection | null {
     let [best, fewest]: [PeerConnection | null, number] = [null, MAX_REQUESTS_PER_PEER]
     for (const peer of this.peers.values()) {
       const count = counts.get(peer.number) ?? 0
@@ -130,7 +130,7 @@ export class HashExchange {
   }
 
   /** Handles a `hash request`, `hashes` or `hash reject` message. `kind` is the message ID. */
-  heard(peer: PeerConnection, kind: number, body: Uint8Array, nowMs: number): void {
+  handleMessage(peer: PeerConnection, kind: number, body: Uint8Array, nowMs: number): void {
     const decoded = decodeHashes(body)
     if (decoded === null) return
     const { request, hashes } = decoded
@@ -144,31 +144,31 @@ export class HashExchange {
     const failed = this.failedPieces.get(key)
     if (kind === MESSAGE.hashReject) this.rejected.add(`${peer.number} ${key}`)
     else if (failed !== undefined) {
-      if (this.roots.provesBlocks(failed.piece, hashes)) {
+      if (this.roots.verifyBlockHashes(failed.piece, hashes)) {
         this.failedPieces.delete(key)
-        this.on.blocks(failed.piece, hashes)
-      } else this.on.lied(peer.number)
-    } else if (!this.roots.take(request, hashes)) this.on.lied(peer.number)
-    else if (this.roots.complete) this.on.complete()
-    this.ask(nowMs)
+        this.events.onBlockHashes(failed.piece, hashes)
+      } else this.events.onInvalidHashes(peer.number)
+    } else if (!this.roots.addHashes(request, hashes)) this.events.onInvalidHashes(peer.number)
+    else if (this.roots.complete) this.events.onLayersComplete()
+    this.sendRequests(nowMs)
   }
 
   private respond(peer: PeerConnection, request: HashRequest): void {
-    if (peer.messenger.waitingBytes > MAX_UNSENT_BYTES) return
-    const piece = this.roots.pieceAsked(request)
-    const before = this.readsOf.get(peer) ?? 0
+    if (peer.transport.bufferedBytes > MAX_UNSENT_BYTES) return
+    const piece = this.roots.requestedPiece(request)
+    const before = this.readsByPeer.get(peer) ?? 0
     if (piece === null || this.reads >= MAX_QUEUED_READS || before >= MAX_READS_PER_PEER)
-      sendHashes(peer, request, this.roots.answer(request))
+      sendHashes(peer, request, this.roots.hashesFor(request))
     else {
       // Copy the root, because the request points into a reused receive buffer.
-      const kept = { ...request, piecesRoot: Uint8Array.from(request.piecesRoot) }
+      const copy = { ...request, piecesRoot: Uint8Array.from(request.piecesRoot) }
       this.reads++
-      this.readsOf.set(peer, before + 1)
+      this.readsByPeer.set(peer, before + 1)
       this.reading = this.reading.then(async () => {
-        const leaves = await this.on.read(piece)
+        const leaves = await this.events.read(piece)
         this.reads--
         if (!this.peers.has(peer.number)) return
-        sendHashes(peer, kept, leaves === null ? null : this.roots.answerBlocks(kept, piece, leaves))
+        sendHashes(peer, copy, leaves === null ? null : this.roots.blockHashResponse(copy, piece, leaves))
       })
     }
   }
@@ -176,8 +176,8 @@ export class HashExchange {
 
 /** Sends the hashes, or a `hash reject` if `hashes` is null. */
 function sendHashes(peer: PeerConnection, request: HashRequest, hashes: Uint8Array | null): void {
-  if (hashes === null) peer.tellLong(MESSAGE.hashReject, encodeHashes(request))
-  else peer.tellLong(MESSAGE.hashes, encodeHashes(request, hashes))
+  if (hashes === null) peer.sendLongMessage(MESSAGE.hashReject, encodeHashes(request))
+  else peer.sendLongMessage(MESSAGE.hashes, encodeHashes(request, hashes))
 }
 
 const keyOf = ({ piecesRoot, baseLayer, index }: HashRequest): string =>

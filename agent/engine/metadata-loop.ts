@@ -7,8 +7,8 @@ import { decodeMetadata, EXTENDED, encodeMetadata } from '@skep/wire/bittorrent/
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { sendExtendedHandshake } from '../peer/extensions.ts'
-import type { Allowances, PeerConnection, PeerOwner } from '../peer/peer-connection.ts'
-import { Allowance } from '../peer/rate-limit.ts'
+import type { PeerLimiters, PeerConnection, PeerOwner } from '../peer/peer-connection.ts'
+import { RateLimiter } from '../peer/rate-limit.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import { Swarm, type SwarmResources } from './peer-set.ts'
 import type { PeerNumber } from '../torrent/state/events.ts'
@@ -19,17 +19,17 @@ export type MagnetOptions = {
   readonly infoHashV1: Uint8Array | null
   /** The 32-byte v2 info-hash, or null if it is not known. */
   readonly infoHashV2: Uint8Array | null
-  readonly on: {
+  readonly events: {
     /** Delivers the metadata. The caller should open the torrent with this run as `magnet`. */
-    learnt(contents: Contents): void
+    onMetadata(contents: Contents): void
     /** The info dictionary matches the info-hash but is invalid, so the download cannot continue. */
-    failed(reason: string): void
+    onInvalid(reason: string): void
   }
 }
 
-export class MagnetRun extends Swarm<MetadataEvent> implements PeerOwner {
+export class MetadataDownload extends Swarm<MetadataEvent> implements PeerOwner {
   readonly metadata: Metadata
-  protected readonly home = this
+  protected readonly blockHost = this
   protected readonly piecesCount = null
   // No piece data is received here.
   readonly memory = Buffer.alloc(0)
@@ -39,19 +39,19 @@ export class MagnetRun extends Swarm<MetadataEvent> implements PeerOwner {
   /** Aborts when this run ends. */
   readonly signal = this.ended.signal
 
-  constructor(options: MagnetOptions, common: SwarmResources) {
+  constructor(options: MagnetOptions, resources: SwarmResources) {
     const { infoHashV1, infoHashV2 } = options
-    super(swarmHashes(options), false, infoHashV2 !== null, common)
+    super(swarmHashes(options), false, infoHashV2 !== null, resources)
     this.options = options
-    const isRight = (info: Uint8Array): boolean =>
+    const matchesInfoHash = (info: Uint8Array): boolean =>
       (infoHashV1 === null || Buffer.compare(hash('sha1', info), infoHashV1) === 0) &&
       (infoHashV2 === null || Buffer.compare(hash('sha256', info), infoHashV2) === 0)
-    this.metadata = new Metadata({ peerId: common.self.peerId, isRight })
+    this.metadata = new Metadata({ peerId: resources.self.peerId, matchesInfoHash })
     this.effects = this.createEffects()
-    common.switchboard.join(this)
+    resources.connectionManager.register(this)
   }
 
-  protected decide(event: MetadataEvent, nowMs: number): void {
+  protected step(event: MetadataEvent, nowMs: number): void {
     stepMetadata(this.metadata, event, nowMs, this.effects)
   }
 
@@ -59,13 +59,13 @@ export class MagnetRun extends Swarm<MetadataEvent> implements PeerOwner {
     return !this.stopped && !this.metadata.candidates.isBanned(address)
   }
 
-  protected allowancesOf(): Allowances {
-    return { down: new Allowance(this.common.down), up: new Allowance(this.common.up) }
+  protected limitersOf(): PeerLimiters {
+    return { down: new RateLimiter(this.resources.down), up: new RateLimiter(this.resources.up) }
   }
 
   /** Ends the run and returns its open connections. The caller must adopt or close them. */
-  override leave(): PeerConnection[] {
-    super.leave()
+  override detach(): PeerConnection[] {
+    super.detach()
     this.ended.abort()
     const connections = [...this.connections.values()]
     this.connections.clear()
@@ -73,52 +73,52 @@ export class MagnetRun extends Swarm<MetadataEvent> implements PeerOwner {
   }
 
   stop(): void {
-    for (const connection of this.leave()) connection.close('the torrent stopped')
+    for (const connection of this.detach()) connection.close('the torrent stopped')
   }
 
   // Callbacks for peer connections.
 
-  override extended(connection: PeerConnection, number: number, body: Uint8Array): void {
+  override onExtensionMessage(connection: PeerConnection, number: number, body: Uint8Array): void {
     if (number !== EXTENDED.metadata) {
-      super.extended(connection, number, body)
+      super.onExtensionMessage(connection, number, body)
       return
     }
     const message = decodeMetadata(body)
-    if (message !== null) this.hear({ kind: 'metadata', peer: connection.number, message })
+    if (message !== null) this.handleEvent({ kind: 'metadata', peer: connection.number, message })
   }
 
   expects = (): 0 => 0
-  place = (): number => -1
+  offsetFor = (): number => -1
   lend = (): null => null
-  filled(): void {}
-  abandoned(): void {}
+  onBlockReceived(): void {}
+  onBlockAbandoned(): void {}
   load(): void {}
   release(): void {}
 
   // Carries out the effects of the metadata state machine.
 
   private createEffects(): MetadataEffects {
-    const { common } = this
+    const { resources } = this
     const peer = (number: PeerNumber): PeerConnection | undefined => this.connections.get(number)
     return {
-      greet: (to) => {
+      sendBitfield: (to) => {
         const connection = peer(to)!
-        if (connection.handshake.fast) connection.tell(MESSAGE.haveNone)
-        sendExtendedHandshake(connection, common.self, null, false)
-        if (common.dht !== null && connection.handshake.dht) connection.tell(MESSAGE.port, common.dht.port)
+        if (connection.handshake.fast) connection.sendMessage(MESSAGE.haveNone)
+        sendExtendedHandshake(connection, resources.self, null, false)
+        if (resources.dht !== null && connection.handshake.dht) connection.sendMessage(MESSAGE.port, resources.dht.port)
       },
-      connect: (candidate) => common.switchboard.dial(this, candidate),
+      connect: (candidate) => resources.connectionManager.dial(this, candidate),
       disconnect: (to, reason) => peer(to)?.close(reason),
       askMetadata: (to, part) => {
         const connection = peer(to)
-        const number = connection?.said?.metadata ?? 0
+        const number = connection?.extendedHandshake?.metadata ?? 0
         if (number > 0)
-          connection!.tellLong(MESSAGE.extended, encodeMetadata(number, { kind: 'request', part }))
+          connection!.sendLongMessage(MESSAGE.extended, encodeMetadata(number, { kind: 'request', part }))
       },
-      learnt: (info) => {
+      onMetadata: (info) => {
         const read = readContents(info, hash)
-        if (read.ok) this.options.on.learnt(read.contents)
-        else this.options.on.failed(read.reason)
+        if (read.ok) this.options.events.onMetadata(read.contents)
+        else this.options.events.onInvalid(read.reason)
       },
     }
   }

@@ -4,14 +4,14 @@
 import { randomBytes } from 'node:crypto'
 import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
 import type { Disk } from '../storage/io/disk.ts'
-import { type MagnetOptions, MagnetRun } from './metadata-loop.ts'
+import { type MagnetOptions, MetadataDownload } from './metadata-loop.ts'
 import { Bucket } from '../peer/rate-limit.ts'
 import { type ConnectionLimits, ConnectionManager, type Encryption } from '../peer/connection-manager.ts'
 import { SendScheduler } from '../peer/write-scheduler.ts'
 import { openRun, type RateLimits, type RunOptions, type TorrentRun } from './torrent-loop.ts'
 import type { DhtNode, SwarmResources, TorrentLimits } from './peer-set.ts'
 
-export type PeersOptions = {
+export type PeerManagerOptions = {
   readonly disk: Disk
   /** Use `::` for both IPv4 and IPv6. */
   readonly listenHost?: string
@@ -31,35 +31,35 @@ export type Totals = {
   down: number
   up: number
   /** Bytes that were downloaded but discarded as corrupt or duplicate. */
-  wasted: number
-  wrongPieces: number
+  wastedBytes: number
+  failedPieces: number
   bannedPeers: number
 }
 
-const emptyTotals = (): Totals => ({ down: 0, up: 0, wasted: 0, wrongPieces: 0, bannedPeers: 0 })
+const emptyTotals = (): Totals => ({ down: 0, up: 0, wastedBytes: 0, failedPieces: 0, bannedPeers: 0 })
 
 function addTotals(totals: Totals, { torrent }: TorrentRun): void {
   totals.down += torrent.downBytes
   totals.up += torrent.upBytes
-  totals.wasted += torrent.wastedBytes
-  totals.wrongPieces += torrent.counts.wrongPieces
+  totals.wastedBytes += torrent.wastedBytes
+  totals.failedPieces += torrent.counts.failedPieces
   totals.bannedPeers += torrent.counts.banned
 }
 
-export class Peers {
-  readonly switchboard: ConnectionManager
-  private readonly common: SwarmResources
+export class PeerManager {
+  readonly connectionManager: ConnectionManager
+  private readonly resources: SwarmResources
   private readonly runs = new Set<TorrentRun>()
   private readonly closedTotals = emptyTotals()
-  private readonly magnets = new Set<MagnetRun>()
+  private readonly magnets = new Set<MetadataDownload>()
   private readonly tickTimer: NodeJS.Timeout
 
-  constructor(options: PeersOptions) {
-    this.switchboard = new ConnectionManager(options.limits, options.encryption)
+  constructor(options: PeerManagerOptions) {
+    this.connectionManager = new ConnectionManager(options.limits, options.encryption)
     const { name = '', version = '' } = options
-    this.common = {
+    this.resources = {
       disk: options.disk,
-      switchboard: this.switchboard,
+      connectionManager: this.connectionManager,
       turns: new SendScheduler(),
       down: new Bucket(),
       up: new Bucket(),
@@ -70,8 +70,8 @@ export class Peers {
       limits: options.torrentLimits ?? {},
       dht: null,
     }
-    options.disk.onRoom = () => {
-      for (const run of this.runs) run.room()
+    options.disk.onMemoryAvailable = () => {
+      for (const run of this.runs) run.onMemoryAvailable()
     }
     this.tickTimer = setInterval(() => {
       for (const run of this.runs) run.tick()
@@ -80,37 +80,37 @@ export class Peers {
   }
 
   get peerId(): Uint8Array {
-    return this.common.self.peerId
+    return this.resources.self.peerId
   }
 
   /** The listen port, or 0 before the listener is open. */
   get port(): number {
-    return this.common.self.port
+    return this.resources.self.port
   }
 
   async listen(host: string, port: number): Promise<void> {
-    this.common.self.port = await this.switchboard.listen(host, port)
+    this.resources.self.port = await this.connectionManager.listen(host, port)
   }
 
   /** Starts the metadata download for a magnet link. The result is delivered through `options.on`. */
-  openMagnet(options: MagnetOptions): MagnetRun {
-    const magnet = new MagnetRun(options, this.common)
+  openMagnet(options: MagnetOptions): MetadataDownload {
+    const magnet = new MetadataDownload(options, this.resources)
     this.magnets.add(magnet)
     return magnet
   }
 
   /** Ends a metadata download. Must also be called after its connections have moved to the torrent. */
-  closeMagnet(magnet: MagnetRun): void {
+  closeMagnet(magnet: MetadataDownload): void {
     this.magnets.delete(magnet)
     magnet.stop()
   }
 
   get disk(): Disk {
-    return this.common.disk
+    return this.resources.disk
   }
 
   async open(options: RunOptions): Promise<TorrentRun> {
-    const run = await openRun(options, this.common)
+    const run = await openRun(options, this.resources)
     this.runs.add(run)
     return run
   }
@@ -132,25 +132,25 @@ export class Peers {
    * nodes are added to it.
    */
   useDht(node: DhtNode): void {
-    this.common.dht = node
+    this.resources.dht = node
   }
 
   limit({ down, up }: RateLimits): void {
-    this.common.down.limit(down, performance.now())
-    this.common.up.limit(up, performance.now())
+    this.resources.down.limit(down, performance.now())
+    this.resources.up.limit(up, performance.now())
   }
 
   async stop(): Promise<void> {
     clearInterval(this.tickTimer)
     for (const magnet of this.magnets) this.closeMagnet(magnet)
-    this.switchboard.stop()
+    this.connectionManager.stop()
     await Promise.all([...this.runs].map((run) => this.close(run)))
   }
 }
 
 /** Starts peer networking. Rejects if the port cannot be bound. */
-export async function openPeers(options: PeersOptions): Promise<Peers> {
-  const peers = new Peers(options)
+export async function openPeerManager(options: PeerManagerOptions): Promise<PeerManager> {
+  const peers = new PeerManager(options)
   try {
     await peers.listen(options.listenHost ?? '::', options.listenPort)
   } catch (error) {

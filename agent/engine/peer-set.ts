@@ -8,7 +8,7 @@ import type { Disk } from '../storage/io/disk.ts'
 import { mayReferTo } from '../discovery/address-policy.ts'
 import type { LocalIdentity } from '../peer/extensions.ts'
 import type { PeerTransport } from '../peer/transport/transport.ts'
-import { type Allowances, PeerConnection, type PeerOwner } from '../peer/peer-connection.ts'
+import { type PeerLimiters, PeerConnection, type PeerOwner } from '../peer/peer-connection.ts'
 import type { Bucket } from '../peer/rate-limit.ts'
 import type { ConnectableTorrent, ConnectionManager } from '../peer/connection-manager.ts'
 import type { SendScheduler } from '../peer/write-scheduler.ts'
@@ -20,12 +20,12 @@ import { mayUse } from '../torrent/state/private-sources.ts'
 export type DhtNode = { readonly port: number; addNode(address: string, port: number): void }
 
 /** Per-torrent limits. Omitted fields use the state machine's defaults. */
-export type TorrentLimits = Partial<Pick<Settings, 'uploadSlots' | 'connectionsMost'>>
+export type TorrentLimits = Partial<Pick<Settings, 'uploadSlots' | 'maxConnections'>>
 
 /** Resources shared by all torrents in the process. */
 export type SwarmResources = {
   readonly disk: Disk
-  readonly switchboard: ConnectionManager
+  readonly connectionManager: ConnectionManager
   readonly turns: SendScheduler
   readonly down: Bucket
   readonly up: Bucket
@@ -40,123 +40,123 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   readonly infoHashes: readonly Uint8Array[]
   readonly handshake: Handshake
   readonly connections = new Map<PeerNumber, PeerConnection>()
-  protected readonly common: SwarmResources
+  protected readonly resources: SwarmResources
   lastPeer: PeerNumber = 0
   stopped = false
   private stepping = false
   private readonly queuedEvents: (E | TorrentEvent)[] = []
 
   /** `v2` is true if the torrent has a v2 info-hash, regardless of which hash a handshake uses. */
-  constructor(infoHashes: readonly Uint8Array[], isPrivate: boolean, v2: boolean, common: SwarmResources) {
+  constructor(infoHashes: readonly Uint8Array[], isPrivate: boolean, v2: boolean, resources: SwarmResources) {
     this.infoHashes = infoHashes
-    this.common = common
+    this.resources = resources
     this.handshake = {
       infoHash: infoHashes[0]!,
-      peerId: common.self.peerId,
-      dht: common.dht !== null && mayUse('dht', isPrivate),
+      peerId: resources.self.peerId,
+      dht: resources.dht !== null && mayUse('dht', isPrivate),
       fast: true,
       extended: true,
       v2,
     }
   }
 
-  protected abstract decide(event: E | TorrentEvent, nowMs: number): void
+  protected abstract step(event: E | TorrentEvent, nowMs: number): void
   /** The object that supplies buffers and blocks to connections. Subclasses set it to `this`. */
-  protected abstract readonly home: PeerOwner
+  protected abstract readonly blockHost: PeerOwner
   /** Number of pieces, or null while the metadata is unknown. */
   protected abstract readonly piecesCount: number | null
-  protected abstract allowancesOf(address: string): Allowances
+  protected abstract limitersOf(address: string): PeerLimiters
   abstract admits(address: string): boolean
 
-  hear(event: E | TorrentEvent): void {
+  handleEvent(event: E | TorrentEvent): void {
     // Callers may reuse the event object, so copy it before queueing.
     if (this.stepping) {
       this.queuedEvents.push({ ...event })
       return
     }
-    const nowMs = this.begin()
-    this.decide(event, nowMs)
-    this.end(nowMs)
+    const nowMs = this.beginStep()
+    this.step(event, nowMs)
+    this.endStep(nowMs)
   }
 
   /** Starts a step and returns the current time. Events are queued until `end`. */
-  protected begin(): number {
+  protected beginStep(): number {
     this.stepping = true
     return performance.now()
   }
 
-  protected end(nowMs: number): void {
-    for (let i = 0; i < this.queuedEvents.length; i++) this.decide(this.queuedEvents[i]!, nowMs)
+  protected endStep(nowMs: number): void {
+    for (let i = 0; i < this.queuedEvents.length; i++) this.step(this.queuedEvents[i]!, nowMs)
     this.queuedEvents.length = 0
     this.stepping = false
   }
 
-  found(source: Source, peers: readonly Candidate[]): void {
-    this.hear({ kind: 'found', source, peers })
+  addCandidates(source: Source, peers: readonly Candidate[]): void {
+    this.handleEvent({ kind: 'found', source, peers })
   }
 
   /** Called once per second. */
   tick(): void {
     for (const connection of this.connections.values()) connection.tick()
-    this.hear({ kind: 'tick' })
+    this.handleEvent({ kind: 'tick' })
   }
 
   /** Stops accepting and making connections. */
-  protected leave(): void {
+  protected detach(): void {
     this.stopped = true
-    this.common.switchboard.leave(this)
+    this.resources.connectionManager.unregister(this)
   }
 
   // Callbacks for the connection manager.
 
-  met(messenger: PeerTransport, remoteHandshake: Handshake): void {
-    const { address, port, incoming } = messenger
+  onHandshake(transport: PeerTransport, remoteHandshake: Handshake): void {
+    const { address, port, incoming } = transport
     if (!this.admits(address)) {
-      messenger.close()
-      this.common.switchboard.release(messenger)
+      transport.close()
+      this.resources.connectionManager.release(transport)
       return
     }
     const peer = ++this.lastPeer
-    const { home, piecesCount } = this
-    const allowances = this.allowancesOf(address)
-    const { turns } = this.common
+    const { blockHost: baseDir, piecesCount } = this
+    const limiters = this.limitersOf(address)
+    const { turns } = this.resources
     const connection = new PeerConnection(
       peer,
-      messenger,
+      transport,
       remoteHandshake,
-      home,
+      baseDir,
       turns,
-      allowances,
+      limiters,
       piecesCount,
     )
     this.connections.set(peer, connection)
     const { peerId, fast, extended } = remoteHandshake
-    this.hear({ kind: 'connected', peer, address, port, incoming, peerId, fast, extended })
+    this.handleEvent({ kind: 'connected', peer, address, port, incoming, peerId, fast, extended })
   }
 
   unreachable({ address, port }: Candidate): void {
-    if (!this.stopped) this.hear({ kind: 'unreachable', address, port })
+    if (!this.stopped) this.handleEvent({ kind: 'unreachable', address, port })
   }
 
   // Callbacks for peer connections.
 
-  extended(connection: PeerConnection, number: number, body: Uint8Array): void {
+  onExtensionMessage(connection: PeerConnection, number: number, body: Uint8Array): void {
     const added = number === EXTENDED.pex ? decodePex(body) : null
     if (added === null) return
-    const allowed = added.filter(({ address }) => mayReferTo(connection.messenger.address, address))
-    this.hear({ kind: 'pex', peer: connection.number, added: allowed })
+    const allowed = added.filter(({ address }) => mayReferTo(connection.transport.address, address))
+    this.handleEvent({ kind: 'pex', peer: connection.number, added: allowed })
   }
 
   /** Handles v2 hash messages (BEP 52). The default implementation ignores them. */
-  hashes(_from: PeerConnection, _kind: number, _body: Uint8Array): void {}
+  onHashMessage(_from: PeerConnection, _kind: number, _body: Uint8Array): void {}
 
-  dhtPort({ messenger }: PeerConnection, port: number): void {
-    if (this.handshake.dht && port > 0) this.common.dht?.addNode(messenger.address, port)
+  onDhtPort({ transport }: PeerConnection, port: number): void {
+    if (this.handshake.dht && port > 0) this.resources.dht?.addNode(transport.address, port)
   }
 
   closed(connection: PeerConnection): void {
     this.connections.delete(connection.number)
-    this.common.switchboard.release(connection.messenger)
-    this.hear({ kind: 'disconnected', peer: connection.number })
+    this.resources.connectionManager.release(connection.transport)
+    this.handleEvent({ kind: 'disconnected', peer: connection.number })
   }
 }

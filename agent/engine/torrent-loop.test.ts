@@ -12,16 +12,16 @@ import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
 import { EXTENDED, encodePex } from '@skep/wire/bittorrent/extensions.ts'
 import { Disk } from '../storage/io/disk.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
-import { openPeers, type Peers, type PeersOptions } from './peer-manager.ts'
+import { openPeerManager, type PeerManager, type PeerManagerOptions } from './peer-manager.ts'
 import { hash } from '../storage/hashing/hash.ts'
 
 const PIECE_BYTES = 256 * 1024
 
 function contentsOf(data: Buffer): Contents {
-  const sums = Array.from({ length: Math.ceil(data.length / PIECE_BYTES) }, (_, i) =>
+  const hashes = Array.from({ length: Math.ceil(data.length / PIECE_BYTES) }, (_, i) =>
     hash('sha1', data.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES)),
   )
-  const pieces = Buffer.concat(sums)
+  const pieces = Buffer.concat(hashes)
   const read = readContents(
     encode({ length: data.length, name: 'file', 'piece length': PIECE_BYTES, pieces }),
     hash,
@@ -36,9 +36,9 @@ async function folder(t: TestContext): Promise<string> {
   return path
 }
 
-async function agent(t: TestContext, options: Partial<PeersOptions> = {}): Promise<Peers> {
+async function agent(t: TestContext, options: Partial<PeerManagerOptions> = {}): Promise<PeerManager> {
   const disk = new Disk({ memoryBytes: 8 * 1024 * 1024 })
-  const peers = await openPeers({ disk, listenHost: '127.0.0.1', listenPort: 0, ...options })
+  const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0, ...options })
   t.after(async () => {
     await peers.stop()
     await disk.close()
@@ -53,16 +53,16 @@ test('downloads from a seeder, and then from the peer that just finished', async
   const [seeder, first, second] = [await agent(t), await agent(t), await agent(t)]
   const source = await folder(t)
   await writeFile(join(source, 'file'), data)
-  await seeder.open({ infoHashes, contents, folder: source, published: true, on: { complete: () => {} } })
+  await seeder.open({ infoHashes, contents, folder: source, published: true, events: { onComplete: () => {} } })
 
   let from = seeder
   for (const leecher of [first, second]) {
-    const here = await folder(t)
+    const dirA = await folder(t)
     const complete = Promise.withResolvers<void>()
-    const run = await leecher.open({ infoHashes, contents, folder: here, on: { complete: complete.resolve } })
-    run.found('manual', [{ address: '127.0.0.1', port: from.port }])
+    const run = await leecher.open({ infoHashes, contents, folder: dirA, events: { onComplete: complete.resolve } })
+    run.addCandidates('manual', [{ address: '127.0.0.1', port: from.port }])
     await complete.promise
-    assert.ok((await readFile(join(here, 'file'))).equals(data))
+    assert.ok((await readFile(join(dirA, 'file'))).equals(data))
     from = leecher
   }
 })
@@ -74,7 +74,7 @@ for (const encryption of ['prefer', 'require'] as const)
     const infoHashes = [contents.infoHashV1!]
     const seeder = await agent(t, { encryption: 'allow' })
     const leecher = await agent(t, { encryption, name: 'kitchen' })
-    const [source, here] = [await folder(t), await folder(t)]
+    const [source, dirA] = [await folder(t), await folder(t)]
     await writeFile(join(source, 'file'), data)
     const complete = Promise.withResolvers<void>()
     const from = await seeder.open({
@@ -82,16 +82,16 @@ for (const encryption of ['prefer', 'require'] as const)
       contents,
       folder: source,
       published: true,
-      on: { complete() {} },
+      events: { onComplete() {} },
     })
-    const to = await leecher.open({ infoHashes, contents, folder: here, on: { complete: complete.resolve } })
-    to.found('manual', [{ address: '127.0.0.1', port: seeder.port }])
+    const to = await leecher.open({ infoHashes, contents, folder: dirA, events: { onComplete: complete.resolve } })
+    to.addCandidates('manual', [{ address: '127.0.0.1', port: seeder.port }])
     while (from.connections.size === 0) await setImmediate()
-    const [{ messenger }] = [...from.connections.values()] as [PeerConnection]
+    const [{ transport }] = [...from.connections.values()] as [PeerConnection]
     // With `prefer`, the initiator lets the receiver choose, and the receiver picks plaintext to save CPU.
-    assert.equal(messenger.encrypted, encryption === 'require')
+    assert.equal(transport.encrypted, encryption === 'require')
     await complete.promise
-    assert.ok((await readFile(join(here, 'file'))).equals(data))
+    assert.ok((await readFile(join(dirA, 'file'))).equals(data))
   })
 
 test('fetches the metadata of a magnet link and reuses the connection for the pieces', async (t) => {
@@ -100,31 +100,31 @@ test('fetches the metadata of a magnet link and reuses the connection for the pi
   const { infoHashV1, infoHashV2 } = contents
   const infoHashes = [infoHashV1!]
   const [seeder, leecher] = [await agent(t), await agent(t)]
-  const [source, here] = [await folder(t), await folder(t)]
+  const [source, dirA] = [await folder(t), await folder(t)]
   await writeFile(join(source, 'file'), data)
   const from = await seeder.open({
     infoHashes,
     contents,
     folder: source,
     published: true,
-    on: { complete() {} },
+    events: { onComplete() {} },
   })
-  const learnt = Promise.withResolvers<Contents>()
-  const on = { learnt: learnt.resolve, failed: learnt.reject }
-  const magnet = leecher.openMagnet({ infoHashV1, infoHashV2, on })
-  magnet.found('manual', [{ address: '127.0.0.1', port: seeder.port }])
-  const received = await learnt.promise
+  const metadata = Promise.withResolvers<Contents>()
+  const events = { onMetadata: metadata.resolve, onInvalid: metadata.reject }
+  const magnet = leecher.openMagnet({ infoHashV1, infoHashV2, events })
+  magnet.addCandidates('manual', [{ address: '127.0.0.1', port: seeder.port }])
+  const received = await metadata.promise
   assert.deepEqual(received, contents)
   const complete = Promise.withResolvers<void>()
   await leecher.open({
     infoHashes,
     contents: received,
-    folder: here,
+    folder: dirA,
     magnet,
-    on: { complete: complete.resolve },
+    events: { onComplete: complete.resolve },
   })
   await complete.promise
-  assert.ok((await readFile(join(here, 'file'))).equals(data))
+  assert.ok((await readFile(join(dirA, 'file'))).equals(data))
   assert.equal(from.lastPeer, 1, 'one connection was enough')
 })
 
@@ -132,31 +132,31 @@ test('sends `have` to the peer that supplied the piece, even if no other message
   const data = randomBytes(2 * PIECE_BYTES)
   const contents = contentsOf(data)
   const infoHashes = [contents.infoHashV1!]
-  const [half, leecher] = [await agent(t), await agent(t)]
-  const [source, here] = [await folder(t), await folder(t)]
+  const [partialSeed, leecher] = [await agent(t), await agent(t)]
+  const [source, dirA] = [await folder(t), await folder(t)]
   await writeFile(join(source, 'file'), data.subarray(0, PIECE_BYTES))
-  const from = await half.open({ infoHashes, contents, folder: source, on: { complete() {} } })
-  const to = await leecher.open({ infoHashes, contents, folder: here, on: { complete() {} } })
-  to.found('manual', [{ address: '127.0.0.1', port: half.port }])
-  const heard = (): number => [...from.torrent.peers.values()][0]?.pieces ?? 0
-  while (heard() === 0) await setImmediate()
+  const from = await partialSeed.open({ infoHashes, contents, folder: source, events: { onComplete() {} } })
+  const to = await leecher.open({ infoHashes, contents, folder: dirA, events: { onComplete() {} } })
+  to.addCandidates('manual', [{ address: '127.0.0.1', port: partialSeed.port }])
+  const announcedPieces = (): number => [...from.torrent.peers.values()][0]?.pieces ?? 0
+  while (announcedPieces() === 0) await setImmediate()
   assert.ok(to.has(0))
 })
 
 test('ignores local and private addresses in PEX messages from Internet peers', async (t) => {
   const contents = contentsOf(randomBytes(100))
   const peers = await agent(t)
-  const on = { complete() {} }
-  const run = await peers.open({ infoHashes: [contents.infoHashV1!], contents, folder: await folder(t), on })
-  const heard = t.mock.method(run, 'hear', () => {})
-  const named = ['127.0.0.1', '169.254.0.9', '192.168.5.9', '::1', '30.0.0.2']
-  const added = named.map((address) => ({ address, port: 6881, seeder: false }))
+  const events = { onComplete() {} }
+  const run = await peers.open({ infoHashes: [contents.infoHashV1!], contents, folder: await folder(t), events })
+  const announcedPieces = t.mock.method(run, 'hear', () => {})
+  const addresses = ['127.0.0.1', '169.254.0.9', '192.168.5.9', '::1', '30.0.0.2']
+  const added = addresses.map((address) => ({ address, port: 6881, seeder: false }))
   for (const address of ['30.0.0.1', '192.168.5.1']) {
-    const sender = { number: 1, messenger: { address } } as PeerConnection
-    run.extended(sender, EXTENDED.pex, encodePex(EXTENDED.pex, added, []).subarray(1))
+    const sender = { number: 1, transport: { address } } as PeerConnection
+    run.onExtensionMessage(sender, EXTENDED.pex, encodePex(EXTENDED.pex, added, []).subarray(1))
   }
   assert.deepEqual(
-    heard.mock.calls.map(({ arguments: [event] }) => event?.kind === 'pex' && event.added),
+    announcedPieces.mock.calls.map(({ arguments: [event] }) => event?.kind === 'pex' && event.added),
     [[added[4]], [added[2], added[4]]],
   )
 })

@@ -10,10 +10,10 @@ import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { openStore, type Store, type StoreEvents, type StoreOptions } from '../storage/store.ts'
 import { mayReferTo } from '../discovery/address-policy.ts'
 import { HashExchange, truncateLeafHashes } from './hash-requests.ts'
-import type { MagnetRun } from './metadata-loop.ts'
+import type { MetadataDownload } from './metadata-loop.ts'
 import { sendExtendedHandshake, sendMetadataPiece } from '../peer/extensions.ts'
-import type { Allowances, PeerConnection, PeerOwner } from '../peer/peer-connection.ts'
-import { Allowance, Bucket } from '../peer/rate-limit.ts'
+import type { PeerLimiters, PeerConnection, PeerOwner } from '../peer/peer-connection.ts'
+import { RateLimiter, Bucket } from '../peer/rate-limit.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import { Swarm, type SwarmResources } from './peer-set.ts'
 import { admits } from '../torrent/admission.ts'
@@ -36,33 +36,33 @@ export type RunOptions = StoreOptions & {
   /** The download directory, which contains the torrent's file or top-level directory. */
   readonly folder: string
   /** Priority per file: 0 skip, 1 low, 2 normal, 3 high. Null means that all files are normal. */
-  readonly wanted?: readonly number[] | null
+  readonly filePriorities?: readonly number[] | null
   /** The metadata download whose connections this run takes over. */
-  readonly magnet?: MagnetRun | null
+  readonly magnet?: MetadataDownload | null
   /** Piece layers from a v2 .torrent file (see `Metainfo`). Missing layers are requested from peers. */
   readonly pieceLayers?: ReadonlyMap<string, Uint8Array> | undefined
   /** Web seed URLs (BEP 19) and the policy for which addresses they may reach. */
-  readonly webSeeds?: Pick<WebSeedsOptions, 'urls' | 'reach' | 'userAgent'>
-  readonly on: RunEvents
+  readonly webSeeds?: Pick<WebSeedsOptions, 'urls' | 'addressPolicy' | 'userAgent'>
+  readonly events: RunEvents
 }
 
 export type RunEvents = {
   /** All wanted pieces are downloaded and written. */
-  complete(): void
+  onComplete(): void
   /** The last missing piece of the whole torrent was written. `complete` follows after the read-back. */
-  downloaded?(): void
+  onAllDownloaded?(): void
   /** Another program has changed or removed a file. The torrent must be closed and opened again. */
-  changed?(): void
+  onFileChanged?(): void
   /** The missing v2 piece layers have been received. */
-  layers?(pieceLayers: ReadonlyMap<string, Uint8Array>): void
+  onPieceLayers?(pieceLayers: ReadonlyMap<string, Uint8Array>): void
   /** Adds an entry to the torrent's event log. */
-  note?(what: LogRow['what'], about?: string): void
+  logEvent?(kind: LogRow['kind'], detail?: string): void
 }
 
 export class TorrentRun extends Swarm implements PeerOwner {
   readonly contents: Contents
-  protected readonly home = this
-  private readonly on: RunEvents
+  protected readonly blockHost = this
+  private readonly events: RunEvents
   private readonly down = new Bucket()
   private readonly up = new Bucket()
   private readonly effects: Effects
@@ -74,38 +74,38 @@ export class TorrentRun extends Swarm implements PeerOwner {
    */
   readonly readers = new Set<() => void>()
   /** Per-address rate limiters. An entry exists while the address is connected or has a limit. */
-  private readonly own = new Map<string, { readonly down: Bucket; readonly up: Bucket }>()
+  private readonly addressBuckets = new Map<string, { readonly down: Bucket; readonly up: Bucket }>()
 
   /** The BEP 52 hash exchange, or null for a v1 torrent. */
-  private readonly hashing: HashExchange | null
+  private readonly hashExchange: HashExchange | null
   private readonly roots: PieceRoots | null
 
-  constructor(options: RunOptions, common: SwarmResources, store: Store) {
+  constructor(options: RunOptions, resources: SwarmResources, store: Store) {
     const { roots = null } = options
-    super(options.infoHashes, options.contents.private, roots !== null, common)
+    super(options.infoHashes, options.contents.private, roots !== null, resources)
     this.roots = roots
-    this.hashing =
+    this.hashExchange =
       roots &&
       new HashExchange(options.contents.infoHashV2!, roots, this.connections, {
-        complete: () => this.on.layers?.(roots.asPieceLayers()),
-        lied: (peer) => this.hear({ kind: 'bad-hashes', peer }),
-        blocks: (piece, hashes) => {
+        onLayersComplete: () => this.events.onPieceLayers?.(roots.asPieceLayers()),
+        onInvalidHashes: (peer) => this.handleEvent({ kind: 'bad-hashes', peer }),
+        onBlockHashes: (piece, hashes) => {
           // In a hybrid torrent, a file's last block includes v1 padding, so its hash differs from the tree's
           // leaf.
           const round = this.contents.infoHashV1 === null ? Math.ceil : Math.floor
           const blocks = round(roots.treeBytes(piece) / LEAF_BYTES)
-          this.hear({ kind: 'right-sums', piece, sums: truncateLeafHashes(hashes, blocks) })
+          this.handleEvent({ kind: 'block-hashes', piece, hashes: truncateLeafHashes(hashes, blocks) })
         },
         read: async (piece) =>
-          this.has(piece) ? await store.leaves(piece, roots.treeBytes(piece)).catch(() => null) : null,
+          this.has(piece) ? await store.leafHashes(piece, roots.treeBytes(piece)).catch(() => null) : null,
       })
     this.contents = options.contents
-    this.on = options.on
+    this.events = options.events
     this.store = store
     this.effects = this.createEffects()
     this.torrent = newTorrent(options.contents, store.have, Math.random, {
-      ...common.limits,
-      peerId: common.self.peerId,
+      ...resources.limits,
+      peerId: resources.self.peerId,
       sha1: (bytes) => hash('sha1', bytes),
     })
     const { contents, infoHashes, webSeeds } = options
@@ -114,12 +114,12 @@ export class TorrentRun extends Swarm implements PeerOwner {
 
   // Incoming events.
 
-  protected decide(event: TorrentEvent, nowMs: number): void {
+  protected step(event: TorrentEvent, nowMs: number): void {
     step(this.torrent, event, nowMs, this.effects)
   }
 
   /** True if the torrent is running and still needs pieces. */
-  get wants(): boolean {
+  get needsPieces(): boolean {
     return !this.stopped && !this.torrent.paused && !this.torrent.complete
   }
 
@@ -139,20 +139,20 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   private bucketsOf(address: string): { readonly down: Bucket; readonly up: Bucket } {
-    const known = this.own.get(address)
+    const known = this.addressBuckets.get(address)
     if (known !== undefined) return known
     const buckets = { down: new Bucket(), up: new Bucket() }
-    this.own.set(address, buckets)
+    this.addressBuckets.set(address, buckets)
     return buckets
   }
 
   /**
    * Sets file priorities as in `RunOptions.wanted`. Rejects if data cannot be restored from the parts file.
    */
-  async want(files: readonly number[] | null): Promise<void> {
+  async setFilePriorities(files: readonly number[] | null): Promise<void> {
     const skipped = new Set(files?.flatMap((priority, file) => (priority === 0 ? [file] : [])))
     await this.store.skip(skipped)
-    this.hear({ kind: 'wanted', files })
+    this.handleEvent({ kind: 'wanted', files })
   }
 
   /** See `Store.scan`. */
@@ -161,15 +161,15 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   pause(): void {
-    this.hear({ kind: 'pause' })
+    this.handleEvent({ kind: 'pause' })
   }
 
   resume(): void {
-    this.hear({ kind: 'resume' })
+    this.handleEvent({ kind: 'resume' })
   }
 
   async stop(): Promise<void> {
-    this.leave()
+    this.detach()
     for (const connection of [...this.connections.values()]) connection.close('the torrent stopped')
     this.webSeeds?.stop()
     for (const changed of this.readers) changed()
@@ -179,40 +179,40 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   /** True if all wanted pieces are downloaded and their files have passed the read-back check. */
-  get complete(): boolean {
-    return this.torrent.complete && this.store.proving === null
+  get onComplete(): boolean {
+    return this.torrent.complete && this.store.checkProgress === null
   }
 
   /** Progress of the read-back check at the end of a download, from 0 to 1. Null at any other time. */
-  get checking(): number | null {
-    return this.torrent.complete ? this.store.proving : null
+  get checkProgress(): number | null {
+    return this.torrent.complete ? this.store.checkProgress : null
   }
 
   /** Called after a read-back check and after the last piece. Reports completion once both are done. */
-  proven(): void {
-    if (this.complete) this.on.complete()
+  onReadBackDone(): void {
+    if (this.onComplete) this.events.onComplete()
   }
 
   // Callbacks for peer connections.
 
   get memory(): Buffer {
-    return this.common.disk.memory
+    return this.resources.disk.memory
   }
 
   expects(peer: PeerNumber, piece: number, begin: number, length: number): 0 | 1 | 2 {
     return expects(this.torrent, peer, piece, begin, length)
   }
 
-  place(piece: number, begin: number): number {
-    return this.store.place(piece, begin)
+  offsetFor(piece: number, begin: number): number {
+    return this.store.offsetFor(piece, begin)
   }
 
-  filled(piece: number, begin: number): void {
-    this.store.filled(piece, begin)
+  onBlockReceived(piece: number, begin: number): void {
+    this.store.onBlockReceived(piece, begin)
   }
 
-  abandoned(piece: number, begin: number): void {
-    this.store.abandoned(piece, begin)
+  onBlockAbandoned(piece: number, begin: number): void {
+    this.store.onBlockAbandoned(piece, begin)
   }
 
   has(piece: number): boolean {
@@ -228,12 +228,12 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   release(bytes: Uint8Array): void {
-    this.common.disk.release(bytes)
+    this.resources.disk.release(bytes)
   }
 
-  override extended(connection: PeerConnection, number: number, body: Uint8Array): void {
+  override onExtensionMessage(connection: PeerConnection, number: number, body: Uint8Array): void {
     if (number !== EXTENDED.metadata) {
-      super.extended(connection, number, body)
+      super.onExtensionMessage(connection, number, body)
       return
     }
     const message = decodeMetadata(body)
@@ -241,17 +241,17 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   override closed(connection: PeerConnection): void {
-    const { address } = connection.messenger
-    const own = this.own.get(address)
+    const { address } = connection.transport
+    const buckets = this.addressBuckets.get(address)
     const others = [...this.connections.values()].filter((other) => other !== connection)
-    const shared = others.some(({ messenger }) => messenger.address === address)
-    if (!shared && own !== undefined && !own.down.limited && !own.up.limited) this.own.delete(address)
+    const shared = others.some(({ transport }) => transport.address === address)
+    if (!shared && buckets !== undefined && !buckets.down.limited && !buckets.up.limited) this.addressBuckets.delete(address)
     super.closed(connection)
   }
 
   /** Resumes connections that were waiting for buffer memory. */
-  room(): void {
-    for (const connection of this.connections.values()) connection.room()
+  onMemoryAvailable(): void {
+    for (const connection of this.connections.values()) connection.onMemoryAvailable()
   }
 
   loaded(piece: number): void {
@@ -261,21 +261,21 @@ export class TorrentRun extends Swarm implements PeerOwner {
 
   lost(piece: number): void {
     for (const changed of this.readers) changed()
-    for (const connection of this.connections.values()) connection.lost(piece)
+    for (const connection of this.connections.values()) connection.onPieceLost(piece)
   }
 
   /**
    * Handles a verification result. If a failed piece had several senders, its leaf hashes are requested to
    * find the bad one.
    */
-  judged(piece: number, ok: boolean): void {
-    if (!ok) this.on.note?.('wrong')
-    if (ok) this.hashing?.rightPiece(piece)
-    else if (this.torrent.isCase(piece)) this.hashing?.wrongPiece(piece, performance.now())
+  onVerified(piece: number, ok: boolean): void {
+    if (!ok) this.events.logEvent?.('hash-failed')
+    if (ok) this.hashExchange?.onPieceVerified(piece)
+    else if (this.torrent.hasHashFailure(piece)) this.hashExchange?.onCorruptPiece(piece, performance.now())
   }
 
-  override hashes(from: PeerConnection, kind: number, body: Uint8Array): void {
-    this.hashing?.heard(from, kind, body, performance.now())
+  override onHashMessage(from: PeerConnection, kind: number, body: Uint8Array): void {
+    this.hashExchange?.handleMessage(from, kind, body, performance.now())
   }
 
   override tick(): void {
@@ -283,7 +283,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     // Skip idle seeding torrents, so that thousands of them cost almost nothing.
     if (complete && this.connections.size === 0 && candidates.count === 0) return
     const nowMs = performance.now()
-    this.hashing?.ask(nowMs)
+    this.hashExchange?.sendRequests(nowMs)
     super.tick()
     this.webSeeds?.tick(nowMs)
   }
@@ -298,27 +298,27 @@ export class TorrentRun extends Swarm implements PeerOwner {
     return this.contents.piecesCount
   }
 
-  allowancesOf(address: string): Allowances {
-    const own = this.bucketsOf(address)
+  limitersOf(address: string): PeerLimiters {
+    const buckets = this.bucketsOf(address)
     return {
-      down: new Allowance(own.down, this.down, this.common.down),
-      up: new Allowance(own.up, this.up, this.common.up),
+      down: new RateLimiter(buckets.down, this.down, this.resources.down),
+      up: new RateLimiter(buckets.up, this.up, this.resources.up),
     }
   }
 
   /** Takes over the connections of a finished metadata download. */
-  adopt(magnet: MagnetRun): void {
-    for (const connection of magnet.leave()) {
-      connection.moveTo(this, this.allowancesOf(connection.messenger.address), this.piecesCount)
+  adopt(magnet: MetadataDownload): void {
+    for (const connection of magnet.detach()) {
+      connection.moveTo(this, this.limitersOf(connection.transport.address), this.piecesCount)
       this.connections.set(connection.number, connection)
     }
     this.lastPeer = magnet.lastPeer
-    const nowMs = this.begin()
+    const nowMs = this.beginStep()
     transferPeers(magnet.metadata, this.torrent, nowMs, this.effects)
-    this.end(nowMs)
+    this.endStep(nowMs)
     for (const connection of this.connections.values())
-      sendExtendedHandshake(connection, this.common.self, this.contents, this.torrent.complete)
-    this.hashing?.ask(nowMs)
+      sendExtendedHandshake(connection, this.resources.self, this.contents, this.torrent.complete)
+    this.hashExchange?.sendRequests(nowMs)
   }
 
   // Carries out the effects of the state machine.
@@ -327,108 +327,108 @@ export class TorrentRun extends Swarm implements PeerOwner {
     const peer = (number: PeerNumber): PeerConnection | undefined => this.connections.get(number)
     return {
       choke: (to) => peer(to)?.choke(),
-      unchoke: (to) => peer(to)?.tell(MESSAGE.unchoke),
-      interested: (to) => peer(to)?.tell(MESSAGE.interested),
-      notInterested: (to) => peer(to)?.tell(MESSAGE.notInterested),
-      greet: (to) => this.greet(peer(to)!),
-      have(to, piece, soon) {
-        if (soon) peer(to)?.tell(MESSAGE.have, piece)
-        else peer(to)?.mention(MESSAGE.have, piece)
+      unchoke: (to) => peer(to)?.sendMessage(MESSAGE.unchoke),
+      interested: (to) => peer(to)?.sendMessage(MESSAGE.interested),
+      notInterested: (to) => peer(to)?.sendMessage(MESSAGE.notInterested),
+      sendBitfield: (to) => this.greet(peer(to)!),
+      have(to, piece, urgent) {
+        if (urgent) peer(to)?.sendMessage(MESSAGE.have, piece)
+        else peer(to)?.queueMessage(MESSAGE.have, piece)
       },
-      request: (to, piece, begin, length) => peer(to)?.ask(piece, begin, length),
-      cancel: (to, piece, begin, length) => peer(to)?.unask(piece, begin, length),
+      request: (to, piece, begin, length) => peer(to)?.requestBlock(piece, begin, length),
+      cancel: (to, piece, begin, length) => peer(to)?.cancelRequest(piece, begin, length),
       serve: (to, piece, begin, length) => peer(to)?.serve(piece, begin, length),
-      withdraw: (to, piece, begin, length) => peer(to)?.withdraw(piece, begin, length),
-      reject: (to, piece, begin, length) => peer(to)?.tell(MESSAGE.reject, piece, begin, length),
-      verify: (piece, withSums) => this.store.verify(piece, withSums),
+      cancelUpload: (to, piece, begin, length) => peer(to)?.withdraw(piece, begin, length),
+      reject: (to, piece, begin, length) => peer(to)?.sendMessage(MESSAGE.reject, piece, begin, length),
+      verify: (piece, withHashes) => this.store.verify(piece, withHashes),
       discard: (piece) => this.store.discard(piece),
-      connect: (candidate) => this.common.switchboard.dial(this, candidate),
-      suggest: (to, piece) => peer(to)?.tell(MESSAGE.suggest, piece),
-      allowedFast: (to, piece) => peer(to)?.tell(MESSAGE.allowedFast, piece),
+      connect: (candidate) => this.resources.connectionManager.dial(this, candidate),
+      suggest: (to, piece) => peer(to)?.sendMessage(MESSAGE.suggest, piece),
+      allowedFast: (to, piece) => peer(to)?.sendMessage(MESSAGE.allowedFast, piece),
       pex: (to, added, dropped) => {
         const connection = peer(to)
-        const number = connection?.said?.pex ?? 0
+        const number = connection?.extendedHandshake?.pex ?? 0
         if (connection === undefined || number <= 0) return
         // Do not disclose local network addresses to Internet peers.
-        const fits = ({ address }: Candidate): boolean => mayReferTo(connection.messenger.address, address)
-        connection.tellLong(MESSAGE.extended, encodePex(number, added.filter(fits), dropped.filter(fits)))
+        const isAllowed = ({ address }: Candidate): boolean => mayReferTo(connection.transport.address, address)
+        connection.sendLongMessage(MESSAGE.extended, encodePex(number, added.filter(isAllowed), dropped.filter(isAllowed)))
       },
-      wrongPiece: (from, piece) => this.webSeeds?.wrongPiece(from, piece),
+      onCorruptPiece: (from, piece) => this.webSeeds?.onCorruptPiece(from, piece),
       disconnect: (to, reason) => this.disconnectPeer(peer(to), reason),
       complete: () => this.completed(),
     }
   }
 
   private disconnectPeer(from: PeerConnection | undefined, reason: string): void {
-    const { address = '' } = from?.messenger ?? {}
-    if (this.torrent.candidates.isBanned(address)) this.on.note?.('banned', `${address} ${reason}`)
+    const { address = '' } = from?.transport ?? {}
+    if (this.torrent.candidates.isBanned(address)) this.events.logEvent?.('banned', `${address} ${reason}`)
     from?.close(reason)
   }
 
   private greet(to: PeerConnection): void {
     const { have, havePieces } = this.torrent
     const all = havePieces === this.contents.piecesCount
-    if (to.handshake.fast && (all || havePieces === 0)) to.tell(all ? MESSAGE.haveAll : MESSAGE.haveNone)
-    else if (havePieces > 0) to.tellLong(MESSAGE.bitfield, have)
-    sendExtendedHandshake(to, this.common.self, this.contents, this.torrent.complete)
-    this.hashing?.ask(performance.now())
-    if (this.handshake.dht && to.handshake.dht) to.tell(MESSAGE.port, this.common.dht!.port)
+    if (to.handshake.fast && (all || havePieces === 0)) to.sendMessage(all ? MESSAGE.haveAll : MESSAGE.haveNone)
+    else if (havePieces > 0) to.sendLongMessage(MESSAGE.bitfield, have)
+    sendExtendedHandshake(to, this.resources.self, this.contents, this.torrent.complete)
+    this.hashExchange?.sendRequests(performance.now())
+    if (this.handshake.dht && to.handshake.dht) to.sendMessage(MESSAGE.port, this.resources.dht!.port)
   }
 
   private completed(): void {
     for (const connection of this.connections.values())
-      sendExtendedHandshake(connection, this.common.self, this.contents, true)
-    if (this.torrent.seeding) this.on.downloaded?.()
-    this.proven()
+      sendExtendedHandshake(connection, this.resources.self, this.contents, true)
+    if (this.torrent.seeding) this.events.onAllDownloaded?.()
+    this.onReadBackDone()
   }
 }
 
 /** Checks the torrent's files, then starts the run and accepts peers. */
-export async function openRun(options: RunOptions, common: SwarmResources): Promise<TorrentRun> {
-  const early: TorrentEvent[] = []
+export async function openRun(options: RunOptions, resources: SwarmResources): Promise<TorrentRun> {
+  const earlyEvents: TorrentEvent[] = []
   let run: TorrentRun | null = null
-  const hear = (event: TorrentEvent): void => {
-    if (run === null) early.push(event)
-    else run.hear(event)
+  const handleEvent = (event: TorrentEvent): void => {
+    if (run === null) earlyEvents.push(event)
+    else run.handleEvent(event)
   }
-  const on: StoreEvents = {
-    verified(piece, ok, sums) {
-      hear({ kind: 'verified', piece, ok, sums })
-      run?.judged(piece, ok)
+  const events: StoreEvents = {
+    onVerified(piece, ok, hashes) {
+      handleEvent({ kind: 'verified', piece, ok, hashes })
+      run?.onVerified(piece, ok)
       if (ok && run !== null) for (const changed of run.readers) changed()
     },
     loaded: (piece) => run?.loaded(piece),
-    lost(piece, reason) {
+    onPieceLost(piece, reason) {
       // A published file is never repaired, so its pieces are not requested.
-      if (options.published) hear({ kind: 'disk-failed', reason: `cannot read a published file: ${reason}` })
-      hear({ kind: 'lost', piece })
+      if (options.published) handleEvent({ kind: 'disk-failed', reason: `cannot read a published file: ${reason}` })
+      handleEvent({ kind: 'lost', piece })
       run?.lost(piece)
     },
     failed(reason) {
-      options.on.note?.('disk', reason)
-      hear({ kind: 'disk-failed', reason })
+      options.events.logEvent?.('disk', reason)
+      handleEvent({ kind: 'disk-failed', reason })
     },
-    ready() {
-      options.on.note?.('ready')
-      hear({ kind: 'disk-ready' })
+    onDiskReady() {
+      options.events.logEvent?.('disk-ready')
+      handleEvent({ kind: 'disk-ready' })
     },
-    changed: () => options.on.changed?.(),
-    proven: () => run?.proven(),
-    buffers: (pieces) => hear({ kind: 'buffers', pieces }),
+    changed: () => options.events.onFileChanged?.(),
+    onReadBackDone: () => run?.onReadBackDone(),
+    setMaxPartialPieces: (pieces) => handleEvent({ kind: 'buffers', pieces }),
   }
   const { contents, pieceLayers = new Map(), folder } = options
   const roots = contents.infoHashV2 === null ? {} : { roots: new PieceRoots(contents, pieceLayers, hash) }
-  const store = await openStore(contents, folder, common.disk, on, { ...options, ...roots })
-  run = new TorrentRun({ ...options, ...roots }, common, store)
-  for (const event of early) run.hear(event)
-  for (const [piece, blocks] of store.partial) run.hear({ kind: 'partial', piece, blocks })
+  const store = await openStore(contents, folder, resources.disk, events, { ...options, ...roots })
+  run = new TorrentRun({ ...options, ...roots }, resources, store)
+  for (const event of earlyEvents) run.handleEvent(event)
+  for (const [piece, blocks] of store.partial) run.handleEvent({ kind: 'partial', piece, blocks })
   try {
-    if (options.wanted) await run.want(options.wanted)
+    if (options.filePriorities) await run.setFilePriorities(options.filePriorities)
   } catch (error) {
     await run.stop()
     throw error
   }
-  common.switchboard.join(run)
+  resources.connectionManager.register(run)
   if (options.magnet) run.adopt(options.magnet)
   return run
 }

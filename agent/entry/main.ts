@@ -14,10 +14,10 @@ import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { catchSignals, ForcedExitError } from '@skep/cli/signals.ts'
 import { invitation } from '../commands/pair.ts'
-import { CALLS } from '../commands/commands.ts'
+import { SUBCOMMANDS } from '../commands/commands.ts'
 import { DataDirInUseError, openAgent } from '../startup/agent.ts'
 import { colocatedCluster, colocatedServices, colocatedTrackers, TABLE } from '../options.ts'
-import { PortTaken } from '../startup/ports.ts'
+import { PortInUseError } from '../startup/ports.ts'
 
 /** Shutdown timeout in milliseconds. Final announces and disk flushes normally take a few seconds at most. */
 const STOP_MS = 12_000
@@ -30,9 +30,9 @@ export async function runAgent(args: string[]): Promise<number> {
   )
   command.usage('[options]\n       skep agent <command> [options]')
   await command.parseAsync(args, { from: 'user' })
-  const { config: parsed, sources, print } = configOf(command, TABLE, process.env)
-  if (print !== null) {
-    process.stdout.write(print)
+  const { config: parsed, sources, configText } = configOf(command, TABLE, process.env)
+  if (configText !== null) {
+    process.stdout.write(configText)
     return OK
   }
   const config = { ...parsed, trackers: [...parsed.trackers, ...colocatedTrackers(process.env)] }
@@ -57,12 +57,12 @@ export async function runAgent(args: string[]): Promise<number> {
     })
     log.info({ ...endpoints, pid: process.pid }, 'ready')
     // `skep start` waits for the IPC message sent below.
-    const isUsual = resolve(config.dataDir) === resolve(TABLE.options.dataDir.default)
-    const where = isUsual ? [] : ['--data-dir', config.dataDir]
-    const again = `${skepCommand()} ${shellWords(['agent', 'pair', ...where])}`
-    const shown = { drawn: true, hostFlag: '--agent-control-host', again }
-    process.send?.({ ...endpoints, invitation: invitation(offer(), shown) })
-    log.info({ why: await signals.first }, 'shutting down; notifying trackers')
+    const isDefaultDataDir = resolve(config.dataDir) === resolve(TABLE.options.dataDir.default)
+    const dataDirFlags = isDefaultDataDir ? [] : ['--data-dir', config.dataDir]
+    const newCodeHint = `${skepCommand()} ${shellWords(['agent', 'pair', ...dataDirFlags])}`
+    const display = { showQrCode: true, hostFlag: '--agent-control-host', newCodeHint }
+    process.send?.({ ...endpoints, invitation: invitation(offer(), display) })
+    log.info({ reason: await signals.first }, 'shutting down; notifying trackers')
     const timeout = setTimeout(STOP_MS, true, { ref: false })
     if (await Promise.race([stop().then(() => false), signals.second, timeout]))
       log.warn(`shutdown timed out after ${STOP_MS / 1000} s; files will be rechecked at the next start`)
@@ -77,7 +77,7 @@ export async function runAgent(args: string[]): Promise<number> {
 const commandList = (): string =>
   [
     '\nCommands for a running agent (each has its own --help):',
-    ...CALLS.map(({ name, summary }) => `  ${name.padEnd(NAME_COLUMNS)}${summary}`),
+    ...SUBCOMMANDS.map(({ name, summary }) => `  ${name.padEnd(NAME_COLUMNS)}${summary}`),
   ].join('\n')
 
 /** Logs a fatal error and returns the exit code for its cause. */
@@ -87,7 +87,7 @@ function reportFatal(error: unknown, log: Logger): number {
     log.fatal(message)
     return OK + 130
   }
-  if (error instanceof PortTaken) {
+  if (error instanceof PortInUseError) {
     log.fatal(message)
     return UNAVAILABLE
   }

@@ -22,7 +22,7 @@ const EMPTY_SOURCES = {
       ...{ upLimit: null, alternative: false, freeBytes: null, dhtNodes: null, cluster: false, trackers: [] },
     }),
   },
-  totals: () => ({ down: 0, up: 0, wasted: 0, wrongPieces: 0, bannedPeers: 0 }),
+  totals: () => ({ down: 0, up: 0, wastedBytes: 0, failedPieces: 0, bannedPeers: 0 }),
   dht: () => null,
 }
 

@@ -14,16 +14,16 @@ export type BlockSink = {
    */
   expects(peer: PeerNumber, piece: number, begin: number, length: number): 0 | 1 | 2
   /** Returns the offset in `memory` for byte `begin` of the piece, or -1 if no memory is available. */
-  place(piece: number, begin: number): number
-  filled(piece: number, begin: number): void
-  abandoned(piece: number, begin: number): void
+  offsetFor(piece: number, begin: number): number
+  onBlockReceived(piece: number, begin: number): void
+  onBlockAbandoned(piece: number, begin: number): void
 }
 
 export class IncomingBlock {
   piece = 0
   begin = 0
   length = 0
-  private done = 0
+  private receivedBytes = 0
   /** The result of `expects` when the block began. 0 means discard. */
   private mode: 0 | 1 | 2 = 0
   private staging: Buffer | null = null
@@ -39,7 +39,7 @@ export class IncomingBlock {
     this.piece = piece
     this.begin = begin
     this.length = length
-    this.done = 0
+    this.receivedBytes = 0
     this.mode = this.expectedMode()
   }
 
@@ -51,39 +51,39 @@ export class IncomingBlock {
    * Consumes a chunk. Returns false if no memory is available, in which case the caller must offer the same
    * bytes again.
    */
-  take(bytes: Buffer, from: number, to: number): boolean {
-    if (this.done > 0 && this.mode !== 0 && this.expectedMode() !== this.mode) this.mode = 0
+  consume(bytes: Buffer, from: number, to: number): boolean {
+    if (this.receivedBytes > 0 && this.mode !== 0 && this.expectedMode() !== this.mode) this.mode = 0
     if (this.mode === 1) {
-      const at = this.sink.place(this.piece, this.begin + this.done)
+      const at = this.sink.offsetFor(this.piece, this.begin + this.receivedBytes)
       if (at < 0) return false
       bytes.copy(this.sink.memory, at, from, to)
     } else if (this.mode === 2) {
       if (this.staging === null || this.staging.length < this.length)
         this.staging = Buffer.allocUnsafeSlow(this.length)
-      bytes.copy(this.staging, this.done, from, to)
+      bytes.copy(this.staging, this.receivedBytes, from, to)
     }
-    this.done += to - from
+    this.receivedBytes += to - from
     return true
   }
 
   /** Finishes the block. Returns true if it was stored in piece memory. */
-  ends(): boolean {
+  finish(): boolean {
     const mode = this.mode
     this.mode = 0
     if (mode === 0) return false
     if (mode === 2) {
       if (this.expectedMode() !== 2) return false
-      const at = this.sink.place(this.piece, this.begin)
+      const at = this.sink.offsetFor(this.piece, this.begin)
       if (at < 0) return false
       this.staging!.copy(this.sink.memory, at, 0, this.length)
     }
-    this.sink.filled(this.piece, this.begin)
+    this.sink.onBlockReceived(this.piece, this.begin)
     return true
   }
 
   /** Releases a partly written block when the connection closes. */
   abandon(): void {
-    if (this.mode === 1 && this.done > 0) this.sink.abandoned(this.piece, this.begin)
+    if (this.mode === 1 && this.receivedBytes > 0) this.sink.onBlockAbandoned(this.piece, this.begin)
     this.mode = 0
   }
 }

@@ -22,7 +22,7 @@ export type ConnectableTorrent = {
   readonly handshake: Handshake
   /** True if the torrent accepts a connection with this address. */
   admits(address: string): boolean
-  met(messenger: PeerTransport, remoteHandshake: Handshake): void
+  onHandshake(transport: PeerTransport, remoteHandshake: Handshake): void
   unreachable(candidate: Candidate): void
 }
 
@@ -36,22 +36,22 @@ export type Encryption = 'allow' | 'prefer' | 'require'
 
 export type ConnectionLimits = {
   /** Maximum number of connections across all torrents, including half-open ones. */
-  readonly connectionsMost: number
+  readonly maxConnections: number
   /** Maximum number of outgoing connections that have not completed the handshake. */
-  readonly halfOpenMost: number
+  readonly maxHalfOpen: number
   /**
    * Maximum number of incoming connections that have not completed the handshake. The oldest is closed first.
    */
-  readonly callersMost: number
+  readonly maxPendingIncoming: number
   /** The same limit per IP address. */
-  readonly callersMostOfAddress: number
+  readonly maxPendingIncomingPerAddress: number
 }
 
 const LIMITS: ConnectionLimits = {
-  connectionsMost: 1000,
-  halfOpenMost: 50,
-  callersMost: 100,
-  callersMostOfAddress: 8,
+  maxConnections: 1000,
+  maxHalfOpen: 50,
+  maxPendingIncoming: 100,
+  maxPendingIncomingPerAddress: 8,
 }
 /** Share of the connection limit that is reserved for outgoing connections. */
 const OUTGOING_SHARE = 0.1
@@ -63,7 +63,7 @@ const MAX_QUEUED_DIALS = 2000
 
 const keyOf = (infoHash: Uint8Array): string => Buffer.from(infoHash).toString('latin1')
 
-type PendingIncoming = { readonly messenger: PeerTransport; readonly late: NodeJS.Timeout }
+type PendingIncoming = { readonly transport: PeerTransport; readonly timeout: NodeJS.Timeout }
 
 export class ConnectionManager {
   private readonly limits: ConnectionLimits
@@ -71,13 +71,13 @@ export class ConnectionManager {
   private readonly torrents = new Map<string, ConnectableTorrent>()
   /** Maps the obfuscated hashes used in MSE handshakes to infohashes. */
   private readonly byObfuscatedHash = new Map<string, Uint8Array>()
-  private readonly waiting: { party: ConnectableTorrent; candidate: Candidate }[] = []
+  private readonly waiting: { torrent: ConnectableTorrent; candidate: Candidate }[] = []
   private readonly transports = new Set<PeerTransport>()
   private readonly pendingIncoming = new Set<PendingIncoming>()
   private halfOpen = 0
   private server: Server | null = null
   /** Number of incoming connections rejected by a limit, for metrics. */
-  refused = 0
+  rejectedCount = 0
 
   constructor(limits: Partial<ConnectionLimits> = {}, encryption: Encryption = 'allow') {
     this.limits = { ...LIMITS, ...limits }
@@ -86,7 +86,7 @@ export class ConnectionManager {
 
   /** Resolves to the bound port, or rejects if binding fails. */
   async listen(host: string, port: number): Promise<number> {
-    this.server = await listenTcp(host, port, (messenger) => this.onIncoming(messenger))
+    this.server = await listenTcp(host, port, (transport) => this.onIncoming(transport))
     return (this.server.address() as { port: number }).port
   }
 
@@ -94,141 +94,141 @@ export class ConnectionManager {
     return this.transports.size
   }
 
-  join(party: ConnectableTorrent): void {
-    for (const infoHash of party.infoHashes) {
-      this.torrents.set(keyOf(infoHash), party)
+  register(torrent: ConnectableTorrent): void {
+    for (const infoHash of torrent.infoHashes) {
+      this.torrents.set(keyOf(infoHash), torrent)
       this.byObfuscatedHash.set(keyOf(obfuscatedInfoHash(infoHash)), infoHash)
     }
   }
 
   /** Stops new connections for a torrent. The torrent must close its existing ones. */
-  leave(party: ConnectableTorrent): void {
-    for (const infoHash of party.infoHashes) {
-      if (this.torrents.get(keyOf(infoHash)) !== party) continue
+  unregister(torrent: ConnectableTorrent): void {
+    for (const infoHash of torrent.infoHashes) {
+      if (this.torrents.get(keyOf(infoHash)) !== torrent) continue
       this.torrents.delete(keyOf(infoHash))
       this.byObfuscatedHash.delete(keyOf(obfuscatedInfoHash(infoHash)))
     }
   }
 
-  dial(party: ConnectableTorrent, candidate: Candidate): void {
-    if (this.waiting.length >= MAX_QUEUED_DIALS) party.unreachable(candidate)
+  dial(torrent: ConnectableTorrent, candidate: Candidate): void {
+    if (this.waiting.length >= MAX_QUEUED_DIALS) torrent.unreachable(candidate)
     else {
-      this.waiting.push({ party, candidate })
+      this.waiting.push({ torrent, candidate })
       this.dialNext()
     }
   }
 
   /** Frees the slot of a closed connection. */
-  release(messenger: PeerTransport): void {
-    if (this.transports.delete(messenger)) this.dialNext()
+  release(transport: PeerTransport): void {
+    if (this.transports.delete(transport)) this.dialNext()
   }
 
   stop(): void {
     this.waiting.length = 0
     this.server?.close()
-    for (const messenger of [...this.transports]) messenger.close()
+    for (const transport of [...this.transports]) transport.close()
   }
 
   private dialNext(): void {
     while (
       this.waiting.length > 0 &&
-      this.halfOpen < this.limits.halfOpenMost &&
-      this.transports.size < this.limits.connectionsMost
+      this.halfOpen < this.limits.maxHalfOpen &&
+      this.transports.size < this.limits.maxConnections
     ) {
-      const { party, candidate } = this.waiting.shift()!
-      if (this.torrents.get(keyOf(party.infoHashes[0]!)) !== party) continue
-      if (party.admits(candidate.address)) this.connect(party, candidate, this.encryption !== 'allow')
-      else party.unreachable(candidate)
+      const { torrent, candidate } = this.waiting.shift()!
+      if (this.torrents.get(keyOf(torrent.infoHashes[0]!)) !== torrent) continue
+      if (torrent.admits(candidate.address)) this.connect(torrent, candidate, this.encryption !== 'allow')
+      else torrent.unreachable(candidate)
     }
   }
 
   private connect(party: ConnectableTorrent, candidate: Candidate, encrypted: boolean): void {
     this.halfOpen++
-    let late: NodeJS.Timeout | undefined
+    let timeout: NodeJS.Timeout | undefined
     let timedOut = false
-    const failed = (hungUp: boolean): void => {
-      clearTimeout(late)
+    const failed = (closedEarly: boolean): void => {
+      clearTimeout(timeout)
       this.halfOpen--
       // If the peer closed the connection, retry once with the other encryption mode.
       const first = encrypted === (this.encryption === 'prefer')
-      const retry = hungUp && !timedOut && first && this.encryption !== 'require'
+      const retry = closedEarly && !timedOut && first && this.encryption !== 'require'
       if (retry) this.connect(party, candidate, !encrypted)
       this.release(tcp)
       if (!retry) party.unreachable(candidate)
     }
-    const met: HandshakeCallbacks<ConnectableTorrent> = {
-      answer: (infoHash) => this.lookup(infoHash),
-      met: (messenger, remoteHandshake, torrent) => {
-        clearTimeout(late)
+    const callbacks: HandshakeCallbacks<ConnectableTorrent> = {
+      lookup: (infoHash) => this.lookup(infoHash),
+      onHandshake: (transport, remoteHandshake, torrent) => {
+        clearTimeout(timeout)
         this.halfOpen--
-        this.replace(tcp, messenger)
-        torrent.met(messenger, remoteHandshake)
+        this.replace(tcp, transport)
+        torrent.onHandshake(transport, remoteHandshake)
         this.dialNext()
       },
-      failed: (_, hungUp) => failed(hungUp),
+      failed: (_, closedEarly) => failed(closedEarly),
     }
-    const unanswered = { bytes: () => {}, closed: () => failed(false) }
-    const tcp = dialTcp(candidate.address, candidate.port, CONNECT_TIMEOUT_MS, unanswered, () => {
-      late = setTimeout(() => {
+    const gotNoResponse = { onData: () => {}, closed: () => failed(false) }
+    const tcp = dialTcp(candidate.address, candidate.port, CONNECT_TIMEOUT_MS, gotNoResponse, () => {
+      timeout = setTimeout(() => {
         timedOut = true
         tcp.close()
       }, HANDSHAKE_TIMEOUT_MS)
       const infoHash = party.infoHashes[0]!
-      if (!encrypted) new PeerHandshake(tcp, infoHash, met)
+      if (!encrypted) new PeerHandshake(tcp, infoHash, callbacks)
       else
         new MseInitiator(tcp, infoHash, this.encryption === 'require', {
-          agreed: (messenger, first) => feedInitialBytes(new PeerHandshake(messenger, infoHash, met), first),
+          onEstablished: (transport, first) => feedInitialBytes(new PeerHandshake(transport, infoHash, callbacks), first),
           failed: () => failed(true),
         })
     })
     this.transports.add(tcp)
   }
 
-  private onIncoming(messenger: PeerTransport): void {
-    const { connectionsMost } = this.limits
+  private onIncoming(transport: PeerTransport): void {
+    const { maxConnections } = this.limits
     if (
-      this.transports.size >= connectionsMost * (1 - OUTGOING_SHARE) ||
-      !this.admitIncoming(messenger.address)
+      this.transports.size >= maxConnections * (1 - OUTGOING_SHARE) ||
+      !this.admitIncoming(transport.address)
     ) {
-      this.refused++
-      messenger.close()
+      this.rejectedCount++
+      transport.close()
       return
     }
-    this.transports.add(messenger)
-    const caller = { messenger, late: setTimeout(() => messenger.close(), HANDSHAKE_TIMEOUT_MS) }
+    this.transports.add(transport)
+    const caller = { transport, timeout: setTimeout(() => transport.close(), HANDSHAKE_TIMEOUT_MS) }
     this.pendingIncoming.add(caller)
-    const over = (): void => {
-      clearTimeout(caller.late)
+    const cleanUp = (): void => {
+      clearTimeout(caller.timeout)
       this.pendingIncoming.delete(caller)
     }
     const failed = (): void => {
-      over()
-      this.release(messenger)
+      cleanUp()
+      this.release(transport)
     }
-    const met: HandshakeCallbacks<ConnectableTorrent> = {
-      answer: (infoHash) => this.lookup(infoHash),
-      met: (through, remoteHandshake, torrent) => {
-        over()
-        this.replace(messenger, through)
-        torrent.met(through, remoteHandshake)
+    const callbacks: HandshakeCallbacks<ConnectableTorrent> = {
+      lookup: (infoHash) => this.lookup(infoHash),
+      onHandshake: (established, remoteHandshake, torrent) => {
+        cleanUp()
+        this.replace(transport, established)
+        torrent.onHandshake(established, remoteHandshake)
       },
       failed,
     }
-    const onDetected = (plain: boolean): void => {
-      if (!plain)
+    const onDetected = (isPlaintext: boolean): void => {
+      if (!isPlaintext)
         new MseReceiver(
-          messenger,
+          transport,
           (name) => this.byObfuscatedHash.get(keyOf(name)) ?? null,
           this.encryption === 'require',
           {
-            agreed: (through, first) => feedInitialBytes(new PeerHandshake(through, null, met), first),
+            onEstablished: (established, first) => feedInitialBytes(new PeerHandshake(established, null, callbacks), first),
             failed,
           },
         )
-      else if (this.encryption !== 'require') new PeerHandshake(messenger, null, met)
-      else messenger.close()
+      else if (this.encryption !== 'require') new PeerHandshake(transport, null, callbacks)
+      else transport.close()
     }
-    new ProtocolDetector(messenger, onDetected, failed)
+    new ProtocolDetector(transport, onDetected, failed)
   }
 
   /**
@@ -237,10 +237,10 @@ export class ConnectionManager {
    */
   private admitIncoming(address: string): boolean {
     let same = 0
-    for (const { messenger } of this.pendingIncoming) same += Number(messenger.address === address)
-    if (same >= this.limits.callersMostOfAddress) return false
+    for (const { transport } of this.pendingIncoming) same += Number(transport.address === address)
+    if (same >= this.limits.maxPendingIncomingPerAddress) return false
     const [oldest] = this.pendingIncoming
-    if (this.pendingIncoming.size >= this.limits.callersMost) oldest!.messenger.close()
+    if (this.pendingIncoming.size >= this.limits.maxPendingIncoming) oldest!.transport.close()
     return true
   }
 
@@ -257,5 +257,5 @@ export class ConnectionManager {
 }
 
 function feedInitialBytes(peerHandshake: PeerHandshake<ConnectableTorrent>, first: Buffer): void {
-  if (first.length > 0) peerHandshake.bytes(first, 0, first.length)
+  if (first.length > 0) peerHandshake.onData(first, 0, first.length)
 }

@@ -42,11 +42,11 @@ export function sendExtendedHandshake(
     metadata: EXTENDED.metadata,
     // PEX is disabled for private torrents (BEP 27).
     pex: mayUse('pex', contents?.private ?? false) ? EXTENDED.pex : 0,
-    requestsMost: MAX_QUEUED_REQUESTS,
-    yourAddress: to.messenger.address,
+    maxRequests: MAX_QUEUED_REQUESTS,
+    yourAddress: to.transport.address,
     metadataBytes: contents?.infoBytes.length ?? 0,
   })
-  to.tellLong(MESSAGE.extended, body)
+  to.sendLongMessage(MESSAGE.extended, body)
 }
 
 /** A peer may download the metadata this many times. */
@@ -56,16 +56,16 @@ const MAX_BUFFERED_BYTES = 256 * 1024
 
 /** Responds to a metadata request with the piece or a reject message. */
 export function sendMetadataPiece(to: PeerConnection, { infoBytes }: Contents, part: number): void {
-  const number = to.said?.metadata ?? 0
+  const number = to.extendedHandshake?.metadata ?? 0
   if (number === 0) return
   const parts = Math.ceil(infoBytes.length / METADATA_PART_BYTES)
   const begin = part * METADATA_PART_BYTES
-  const willing =
-    part < parts && to.waitingBytes < MAX_BUFFERED_BYTES && to.partsTold < MAX_METADATA_COPIES * parts
-  if (willing) to.partsTold++
+  const mayServe =
+    part < parts && to.waitingBytes < MAX_BUFFERED_BYTES && to.metadataPiecesSent < MAX_METADATA_COPIES * parts
+  if (mayServe) to.metadataPiecesSent++
   const bytes = infoBytes.subarray(begin, begin + METADATA_PART_BYTES)
-  const message: MetadataMessage = willing
+  const message: MetadataMessage = mayServe
     ? { kind: 'data', part, totalBytes: infoBytes.length, bytes }
     : { kind: 'reject', part }
-  to.tellLong(MESSAGE.extended, encodeMetadata(number, message))
+  to.sendLongMessage(MESSAGE.extended, encodeMetadata(number, message))
 }

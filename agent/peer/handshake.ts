@@ -2,7 +2,7 @@
 // torrent. Rejects other protocols, unknown torrents and connections to ourselves.
 
 import {
-  beginsHandshake,
+  isHandshakePrefix,
   decodeHandshake,
   encodeHandshake,
   HANDSHAKE_BYTES,
@@ -12,45 +12,45 @@ import type { PeerTransport, TransportListener } from './transport/transport.ts'
 
 export type HandshakeCallbacks<T> = {
   /** Returns the torrent and our handshake for it, or null if the infohash is unknown. */
-  answer(infoHash: Uint8Array): { readonly handshake: Handshake; readonly torrent: T } | null
+  lookup(infoHash: Uint8Array): { readonly handshake: Handshake; readonly torrent: T } | null
   /** Called when the handshake is complete. It must set the transport's next listener before it returns. */
-  met(messenger: PeerTransport, remote: Handshake, torrent: T): void
+  onHandshake(transport: PeerTransport, remote: Handshake, torrent: T): void
   /** `hungUp` is true if the peer closed the connection without sending anything. */
-  failed(reason: string, hungUp: boolean): void
+  failed(reason: string, closedEarly: boolean): void
 }
 
 /** A hybrid torrent has two infohashes, with the v2 hash last. */
 type HasInfoHashes = { readonly infoHashes: readonly Uint8Array[] }
 
 export class PeerHandshake<T extends HasInfoHashes> implements TransportListener {
-  private readonly messenger: PeerTransport
-  private readonly torrents: HandshakeCallbacks<T>
+  private readonly transport: PeerTransport
+  private readonly callbacks: HandshakeCallbacks<T>
   private readonly start = Buffer.allocUnsafe(HANDSHAKE_BYTES)
   private startBytes = 0
   private finished = false
   /** The torrent of an outgoing connection, or null for an incoming one. */
-  private readonly dialled: T | null
+  private readonly outgoingTorrent: T | null
 
   /** `infoHash` is the torrent of an outgoing connection, or null for an incoming one. */
-  constructor(messenger: PeerTransport, infoHash: Uint8Array | null, torrents: HandshakeCallbacks<T>) {
-    this.messenger = messenger
-    this.torrents = torrents
-    messenger.hears = this
-    const local = infoHash === null ? null : torrents.answer(infoHash)
-    this.dialled = local?.torrent ?? null
-    if (local !== null) messenger.write(encodeHandshake(local.handshake))
+  constructor(transport: PeerTransport, infoHash: Uint8Array | null, torrents: HandshakeCallbacks<T>) {
+    this.transport = transport
+    this.callbacks = torrents
+    transport.listener = this
+    const local = infoHash === null ? null : torrents.lookup(infoHash)
+    this.outgoingTorrent = local?.torrent ?? null
+    if (local !== null) transport.write(encodeHandshake(local.handshake))
     else if (infoHash !== null) this.end('the torrent was removed')
   }
 
-  bytes(bytes: Buffer, from: number, to: number): void {
+  onData(bytes: Buffer, from: number, to: number): void {
     const end = Math.min(to, from + HANDSHAKE_BYTES - this.startBytes)
     bytes.copy(this.start, this.startBytes, from, end)
     this.startBytes += end - from
     if (this.startBytes < HANDSHAKE_BYTES || this.finished) return
     const remote = decodeHandshake(this.start)
-    const local = remote === null ? null : this.torrents.answer(remote.infoHash)
+    const local = remote === null ? null : this.callbacks.lookup(remote.infoHash)
     if (remote === null) this.end('not a BitTorrent handshake')
-    else if (local === null || (this.dialled ?? local.torrent) !== local.torrent)
+    else if (local === null || (this.outgoingTorrent ?? local.torrent) !== local.torrent)
       this.end('unknown info-hash')
     else if (Buffer.compare(remote.peerId, local.handshake.peerId) === 0) this.end('connected to self')
     else {
@@ -58,23 +58,23 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
       // Upgrade to v2 (BEP 52). This is optional, but without it libtorrent disconnects if a tracker has
       // listed us in the v2 swarm since it connected.
       const infoHash = remote.v2 ? local.torrent.infoHashes.at(-1)! : remote.infoHash
-      if (this.messenger.incoming) this.messenger.write(encodeHandshake({ ...local.handshake, infoHash }))
-      this.torrents.met(this.messenger, remote, local.torrent)
-      if (end < to) this.messenger.hears.bytes(bytes, end, to)
+      if (this.transport.incoming) this.transport.write(encodeHandshake({ ...local.handshake, infoHash }))
+      this.callbacks.onHandshake(this.transport, remote, local.torrent)
+      if (end < to) this.transport.listener.onData(bytes, end, to)
     }
   }
 
   closed(reason: string): void {
     if (this.finished) return
     this.finished = true
-    this.torrents.failed(reason, this.startBytes === 0)
+    this.callbacks.failed(reason, this.startBytes === 0)
   }
 
   private end(reason: string): void {
     if (this.finished) return
     this.finished = true
-    this.messenger.close()
-    this.torrents.failed(reason, false)
+    this.transport.close()
+    this.callbacks.failed(reason, false)
   }
 }
 
@@ -84,8 +84,8 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
  */
 export class ProtocolDetector implements TransportListener {
   private buffered: Buffer = Buffer.alloc(0)
-  private readonly onDetected: (plain: boolean) => void
-  private readonly messenger: PeerTransport
+  private readonly onDetected: (isPlaintext: boolean) => void
+  private readonly transport: PeerTransport
   readonly closed: (reason: string) => void
 
   /**
@@ -93,22 +93,22 @@ export class ProtocolDetector implements TransportListener {
    * the connection.
    */
   constructor(
-    messenger: PeerTransport,
-    onDetected: (plain: boolean) => void,
+    transport: PeerTransport,
+    onDetected: (isPlaintext: boolean) => void,
     closed: (reason: string) => void,
   ) {
-    this.messenger = messenger
+    this.transport = transport
     this.onDetected = onDetected
     this.closed = closed
-    messenger.hears = this
+    transport.listener = this
   }
 
-  bytes(bytes: Buffer, from: number, to: number): void {
+  onData(bytes: Buffer, from: number, to: number): void {
     this.buffered = Buffer.concat([this.buffered, bytes.subarray(from, to)])
-    const { buffered: heard, messenger } = this
-    const plain = beginsHandshake(heard)
-    if (plain && heard.length < HANDSHAKE_BYTES) return
-    this.onDetected(plain)
-    if (messenger.hears !== this) messenger.hears.bytes(heard, 0, heard.length)
+    const { buffered: received, transport } = this
+    const isPlaintext = isHandshakePrefix(received)
+    if (isPlaintext && received.length < HANDSHAKE_BYTES) return
+    this.onDetected(isPlaintext)
+    if (transport.listener !== this) transport.listener.onData(received, 0, received.length)
   }
 }

@@ -16,7 +16,7 @@ import type { PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import { type BlockSink, IncomingBlock } from './block-receiver.ts'
 import { BlockQueue } from './block-queue.ts'
 import type { PeerTransport, TransportListener } from './transport/transport.ts'
-import type { Allowance } from './rate-limit.ts'
+import type { RateLimiter } from './rate-limit.ts'
 import { type BlockSource, MAX_QUEUED_REQUESTS, UploadQueue } from './upload-queue.ts'
 import { type Sender, type SendScheduler, YIELD_MS } from './write-scheduler.ts'
 
@@ -36,17 +36,17 @@ const KEEP_ALIVE = new Uint8Array(4)
 /** The torrent that owns a peer connection. */
 export type PeerOwner = BlockSink &
   BlockSource & {
-    hear(event: TorrentEvent): void
+    handleEvent(event: TorrentEvent): void
     /** Handles an extension message other than the handshake. `number` is one of `EXTENDED`. */
-    extended(peer: PeerConnection, number: number, body: Uint8Array): void
+    onExtensionMessage(peer: PeerConnection, number: number, body: Uint8Array): void
     /** Handles a hash request, hashes or hash reject message (BEP 52). */
-    hashes(peer: PeerConnection, kind: number, body: Uint8Array): void
+    onHashMessage(peer: PeerConnection, kind: number, body: Uint8Array): void
     /** Handles a `port` message with the peer's DHT port (BEP 5). */
-    dhtPort(peer: PeerConnection, port: number): void
+    onDhtPort(peer: PeerConnection, port: number): void
     closed(peer: PeerConnection, reason: string): void
   }
 
-export type Allowances = { readonly down: Allowance; readonly up: Allowance }
+export type PeerLimiters = { readonly down: RateLimiter; readonly up: RateLimiter }
 
 /** Event kinds of the messages without a payload, indexed by message ID. */
 const SIMPLE_EVENTS: readonly ('choke' | 'unchoke' | 'interested' | 'not-interested')[] = [
@@ -58,22 +58,22 @@ const SIMPLE_EVENTS: readonly ('choke' | 'unchoke' | 'interested' | 'not-interes
 
 export class PeerConnection implements PeerMessages, TransportListener, Sender {
   readonly number: PeerNumber
-  readonly messenger: PeerTransport
+  readonly transport: PeerTransport
   readonly handshake: Handshake
   /** The peer's extended handshake (BEP 10), or null if none has arrived. */
-  said: ExtendedHandshake | null = null
+  extendedHandshake: ExtendedHandshake | null = null
   /** Number of metadata pieces sent to the peer. */
-  partsTold = 0
-  listed = false
-  transferred = false
+  metadataPiecesSent = 0
+  isScheduled = false
+  madeProgress = false
   private owner: PeerOwner
   private readonly scheduler: SendScheduler
-  private allowances: Allowances
+  private limiters: PeerLimiters
   private readonly decoder: PeerDecoder
   private incomingBlock: IncomingBlock
   private uploads: UploadQueue
   /** Our requests that the download rate limit is holding back. */
-  private readonly held = new BlockQueue(MAX_QUEUED_REQUESTS)
+  private readonly throttledRequests = new BlockQueue(MAX_QUEUED_REQUESTS)
   private out: Buffer | null = null
   private outBytes = 0
   /** Input that is waiting for piece memory to become available. */
@@ -87,31 +87,31 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
 
   constructor(
     number: PeerNumber,
-    messenger: PeerTransport,
+    transport: PeerTransport,
     handshake: Handshake,
     owner: PeerOwner,
     scheduler: SendScheduler,
-    allowances: Allowances,
+    limiters: PeerLimiters,
     piecesCount: number | null,
   ) {
     this.number = number
-    this.messenger = messenger
+    this.transport = transport
     this.handshake = handshake
     this.owner = owner
     this.scheduler = scheduler
-    this.allowances = allowances
+    this.limiters = limiters
     this.decoder = new PeerDecoder(this, piecesCount)
     this.incomingBlock = new IncomingBlock(number, owner)
     this.uploads = this.newUploadQueue()
     this.block = { kind: 'block', peer: number, piece: 0, begin: 0, length: 0 }
     this.request = { kind: 'request', peer: number, piece: 0, begin: 0, length: 0 }
-    messenger.hears = this
+    transport.listener = this
   }
 
   private newUploadQueue(): UploadQueue {
-    return new UploadQueue(this.messenger, this.owner, this.allowances.up, (blocks, bytes) => {
+    return new UploadQueue(this.transport, this.owner, this.limiters.up, (blocks, bytes) => {
       this.scheduler.add(this)
-      if (!this.isClosed) this.owner.hear({ kind: 'served', peer: this.number, blocks, bytes })
+      if (!this.isClosed) this.owner.handleEvent({ kind: 'served', peer: this.number, blocks, bytes })
     })
   }
 
@@ -119,70 +119,70 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
    * Hands the connection to a new owner once the metadata is known. No blocks may have been requested or
    * served yet.
    */
-  moveTo(owner: PeerOwner, allowances: Allowances, piecesCount: number): void {
+  moveTo(owner: PeerOwner, limiters: PeerLimiters, piecesCount: number): void {
     this.owner = owner
-    this.allowances = allowances
+    this.limiters = limiters
     this.incomingBlock = new IncomingBlock(this.number, owner)
     this.uploads = this.newUploadQueue()
-    this.decoder.knowPieces(piecesCount)
+    this.decoder.setPieceCount(piecesCount)
   }
 
   // Incoming messages.
 
-  bytes(bytes: Buffer, from: number, to: number): void {
+  onData(bytes: Buffer, from: number, to: number): void {
     this.secondsSinceReceive = 0
     const end = this.decoder.feed(bytes, from, to)
-    if (this.decoder.fault !== null) this.close(this.decoder.fault)
+    if (this.decoder.error !== null) this.close(this.decoder.error)
     else if (end < to) {
       this.pendingInput = Buffer.from(bytes.subarray(end, to))
-      this.messenger.pause()
+      this.transport.pause()
     }
   }
 
   /** Retries the pending input after piece memory was freed. */
-  room(): void {
+  onMemoryAvailable(): void {
     const pendingInput = this.pendingInput
     if (pendingInput === null) return
     this.pendingInput = null
-    this.bytes(pendingInput, 0, pendingInput.length)
-    if (this.pendingInput === null && !this.isClosed) this.messenger.resume()
+    this.onData(pendingInput, 0, pendingInput.length)
+    if (this.pendingInput === null && !this.isClosed) this.transport.resume()
   }
 
-  blockBegins(piece: number, begin: number, length: number): void {
+  onBlockStart(piece: number, begin: number, length: number): void {
     this.incomingBlock.begins(piece, begin, length)
   }
 
-  blockBytes(bytes: Uint8Array, from: number, to: number): boolean {
-    return this.incomingBlock.take(bytes as Buffer, from, to)
+  onBlockData(bytes: Uint8Array, from: number, to: number): boolean {
+    return this.incomingBlock.consume(bytes as Buffer, from, to)
   }
 
-  blockEnds(): void {
+  onBlockEnd(): void {
     const { piece, begin, length } = this.incomingBlock
-    if (!this.incomingBlock.ends()) {
-      this.owner.hear({ kind: 'unasked', peer: this.number, bytes: length })
+    if (!this.incomingBlock.finish()) {
+      this.owner.handleEvent({ kind: 'unrequested-block', peer: this.number, bytes: length })
       return
     }
     this.block.piece = piece
     this.block.begin = begin
     this.block.length = length
-    this.owner.hear(this.block)
+    this.owner.handleEvent(this.block)
   }
 
-  short(kind: number, first: number, second: number, third: number): void {
-    const plain = SIMPLE_EVENTS[kind]
+  onShortMessage(kind: number, first: number, second: number, third: number): void {
+    const simpleEvent = SIMPLE_EVENTS[kind]
     if (kind === MESSAGE.request) this.emitRequestEvent('request', first, second, third)
-    else if (kind === MESSAGE.have) this.owner.hear({ kind: 'have', peer: this.number, piece: first })
-    else if (kind === MESSAGE.choke) this.choked()
-    else if (plain !== undefined) this.owner.hear({ kind: plain, peer: this.number })
+    else if (kind === MESSAGE.have) this.owner.handleEvent({ kind: 'have', peer: this.number, piece: first })
+    else if (kind === MESSAGE.choke) this.onChoked()
+    else if (simpleEvent !== undefined) this.owner.handleEvent({ kind: simpleEvent, peer: this.number })
     else if (kind === MESSAGE.cancel) this.emitRequestEvent('cancel', first, second, third)
-    else if (kind === MESSAGE.port) this.owner.dhtPort(this, first)
+    else if (kind === MESSAGE.port) this.owner.onDhtPort(this, first)
     else if (!this.handshake.fast) this.close('sent a Fast Extension message without negotiating it')
     else if (kind === MESSAGE.reject) this.emitRequestEvent('reject', first, second, third)
-    else if (kind === MESSAGE.haveAll) this.owner.hear({ kind: 'have-all', peer: this.number })
-    else if (kind === MESSAGE.haveNone) this.owner.hear({ kind: 'have-none', peer: this.number })
+    else if (kind === MESSAGE.haveAll) this.owner.handleEvent({ kind: 'have-all', peer: this.number })
+    else if (kind === MESSAGE.haveNone) this.owner.handleEvent({ kind: 'have-none', peer: this.number })
     else {
       const hint = kind === MESSAGE.suggest ? 'suggest' : 'allowed-fast'
-      this.owner.hear({ kind: hint, peer: this.number, piece: first })
+      this.owner.handleEvent({ kind: hint, peer: this.number, piece: first })
     }
   }
 
@@ -196,47 +196,47 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     this.request.piece = piece
     this.request.begin = begin
     this.request.length = length
-    this.owner.hear(this.request)
+    this.owner.handleEvent(this.request)
   }
 
   /**
    * With the fast extension, a choke does not cancel requests implicitly (BEP 6). Synthesize rejects for
    * those that were never sent.
    */
-  private choked(): void {
-    const held: [number, number, number][] = []
-    if (this.handshake.fast) this.held.each((piece, begin, length) => held.push([piece, begin, length]) > 0)
-    this.held.clear()
-    this.owner.hear({ kind: 'choke', peer: this.number })
-    for (const [piece, begin, length] of held) this.emitRequestEvent('reject', piece, begin, length)
+  private onChoked(): void {
+    const throttled: [number, number, number][] = []
+    if (this.handshake.fast) this.throttledRequests.each((piece, begin, length) => throttled.push([piece, begin, length]) > 0)
+    this.throttledRequests.clear()
+    this.owner.handleEvent({ kind: 'choke', peer: this.number })
+    for (const [piece, begin, length] of throttled) this.emitRequestEvent('reject', piece, begin, length)
   }
 
-  long(kind: number, body: Uint8Array): void {
-    if (kind === MESSAGE.bitfield) this.owner.hear({ kind: 'bitfield', peer: this.number, bits: body })
+  onLongMessage(kind: number, body: Uint8Array): void {
+    if (kind === MESSAGE.bitfield) this.owner.handleEvent({ kind: 'bitfield', peer: this.number, bits: body })
     else if (kind === MESSAGE.extended && this.handshake.extended) {
       if (body[0] === EXTENDED.handshake) this.onExtendedHandshake(body.subarray(1))
-      else this.owner.extended(this, body[0]!, body.subarray(1))
-    } else if (kind >= MESSAGE.hashRequest) this.owner.hashes(this, kind, body)
+      else this.owner.onExtensionMessage(this, body[0]!, body.subarray(1))
+    } else if (kind >= MESSAGE.hashRequest) this.owner.onHashMessage(this, kind, body)
   }
 
   private onExtendedHandshake(body: Uint8Array): void {
-    const said = decodeExtendedHandshake(body)
-    if (said === null) return
-    this.said = said
-    this.owner.hear({
+    const decoded = decodeExtendedHandshake(body)
+    if (decoded === null) return
+    this.extendedHandshake = decoded
+    this.owner.handleEvent({
       kind: 'extended-handshake',
       peer: this.number,
-      requestsMost: said.requestsMost,
-      listenPort: said.port,
-      uploadOnly: said.uploadOnly,
-      pex: said.pex > 0,
-      metadataBytes: said.metadata > 0 ? said.metadataBytes : 0,
+      maxRequests: decoded.maxRequests,
+      listenPort: decoded.port,
+      uploadOnly: decoded.uploadOnly,
+      pex: decoded.pex > 0,
+      metadataBytes: decoded.metadata > 0 ? decoded.metadataBytes : 0,
     })
   }
 
   // Outgoing messages.
 
-  tell(kind: number, first = 0, second = 0, third = 0): void {
+  sendMessage(kind: number, first = 0, second = 0, third = 0): void {
     const out = this.reserve(MAX_SHORT_MESSAGE_BYTES)
     this.outBytes = encodeShort(out, this.outBytes, kind, first, second, third)
     this.scheduler.add(this)
@@ -246,12 +246,12 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
    * Queues a message without a flush. It goes out with the next message or within a second, since a write of
    * its own costs as much as a block.
    */
-  mention(kind: number, first: number): void {
+  queueMessage(kind: number, first: number): void {
     const out = this.reserve(MAX_SHORT_MESSAGE_BYTES)
     this.outBytes = encodeShort(out, this.outBytes, kind, first, 0, 0)
   }
 
-  tellLong(kind: number, body: Uint8Array): void {
+  sendLongMessage(kind: number, body: Uint8Array): void {
     const message = encodeLong(kind, body)
     this.reserve(message.length).set(message, this.outBytes)
     this.outBytes += message.length
@@ -260,7 +260,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
 
   /** Bytes queued but not yet accepted by the OS. */
   get waitingBytes(): number {
-    return this.outBytes + this.messenger.waitingBytes
+    return this.outBytes + this.transport.bufferedBytes
   }
 
   private reserve(bytes: number): Buffer {
@@ -273,15 +273,15 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   }
 
   /** Requests a block, immediately or once the rate limit allows it. */
-  ask(piece: number, begin: number, length: number): void {
-    if (this.held.count === 0 && !this.allowances.down.limited)
-      this.tell(MESSAGE.request, piece, begin, length)
-    else if (this.held.push(piece, begin, length)) this.scheduler.add(this)
-    else this.tell(MESSAGE.request, piece, begin, length)
+  requestBlock(piece: number, begin: number, length: number): void {
+    if (this.throttledRequests.count === 0 && !this.limiters.down.limited)
+      this.sendMessage(MESSAGE.request, piece, begin, length)
+    else if (this.throttledRequests.push(piece, begin, length)) this.scheduler.add(this)
+    else this.sendMessage(MESSAGE.request, piece, begin, length)
   }
 
-  unask(piece: number, begin: number, length: number): void {
-    if (!this.held.remove(piece, begin, length)) this.tell(MESSAGE.cancel, piece, begin, length)
+  cancelRequest(piece: number, begin: number, length: number): void {
+    if (!this.throttledRequests.remove(piece, begin, length)) this.sendMessage(MESSAGE.cancel, piece, begin, length)
   }
 
   serve(piece: number, begin: number, length: number): void {
@@ -290,56 +290,56 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   }
 
   withdraw(piece: number, begin: number, length: number): void {
-    if (this.uploads.withdraw(piece, begin, length)) this.rejectRequest(piece, begin, length)
+    if (this.uploads.cancel(piece, begin, length)) this.rejectRequest(piece, begin, length)
   }
 
   /** Chokes the peer and drops its queued requests. */
   choke(): void {
-    this.tell(MESSAGE.choke)
+    this.sendMessage(MESSAGE.choke)
     this.uploads.clear((piece, begin, length) => {
-      if (this.handshake.fast) this.tell(MESSAGE.reject, piece, begin, length)
+      if (this.handshake.fast) this.sendMessage(MESSAGE.reject, piece, begin, length)
     })
   }
 
   private rejectRequest(piece: number, begin: number, length: number): void {
-    if (this.handshake.fast) this.tell(MESSAGE.reject, piece, begin, length)
-    this.owner.hear({ kind: 'served', peer: this.number, blocks: 1, bytes: 0 })
+    if (this.handshake.fast) this.sendMessage(MESSAGE.reject, piece, begin, length)
+    this.owner.handleEvent({ kind: 'served', peer: this.number, blocks: 1, bytes: 0 })
   }
 
   /** Rejects the peer's queued requests for a piece that we no longer have. */
-  lost(piece: number): void {
-    for (const { begin, length } of this.uploads.waitingOf(piece)) this.withdraw(piece, begin, length)
+  onPieceLost(piece: number): void {
+    for (const { begin, length } of this.uploads.queuedRequestsOf(piece)) this.withdraw(piece, begin, length)
     this.loaded(piece)
   }
 
   /** Resumes uploading once the awaited piece has been read from disk. */
   loaded(piece: number): void {
-    if (this.uploads.awaits !== piece) return
-    this.uploads.awaits = -1
+    if (this.uploads.loadingPiece !== piece) return
+    this.uploads.loadingPiece = -1
     this.scheduler.add(this)
   }
 
-  say(): void {
+  flushMessages(): void {
     if (this.outBytes === 0 || this.isClosed) return
     if (this.waitingBytes > MAX_BUFFERED_BYTES) {
       this.close('send buffer limit exceeded')
       return
     }
     const out = this.out!
-    this.messenger.write(out.subarray(0, this.outBytes))
+    this.transport.write(out.subarray(0, this.outBytes))
     this.outBytes = 0
     this.secondsSinceSend = 0
     // The buffer can be reused only if the OS accepted all of it.
-    if (this.messenger.waitingBytes > 0 || out.length > MAX_REUSED_OUT_BYTES) this.out = null
+    if (this.transport.bufferedBytes > 0 || out.length > MAX_REUSED_OUT_BYTES) this.out = null
   }
 
-  transfer(nowMs: number): number {
-    this.transferred = false
+  sendRateLimited(nowMs: number): number {
+    this.madeProgress = false
     if (this.isClosed) return 0
     const before = this.uploads.waiting
     const requestWaitMs = this.release(nowMs)
     const uploadWaitMs = this.uploads.transfer(nowMs)
-    if (this.uploads.waiting < before) this.transferred = true
+    if (this.uploads.waiting < before) this.madeProgress = true
     return requestWaitMs === 0 || uploadWaitMs === 0
       ? requestWaitMs + uploadWaitMs
       : Math.min(requestWaitMs, uploadWaitMs)
@@ -350,17 +350,17 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
    * none are left.
    */
   private release(nowMs: number): number {
-    const { down } = this.allowances
-    while (this.held.count > 0) {
+    const { down } = this.limiters
+    while (this.throttledRequests.count > 0) {
       const wait = down.waitMs(nowMs)
       if (wait > 0) return wait
-      const { piece, begin, length } = this.held
-      this.tell(MESSAGE.request, piece, begin, length)
+      const { piece, begin, length } = this.throttledRequests
+      this.sendMessage(MESSAGE.request, piece, begin, length)
       down.spend(length)
-      this.held.shift()
-      this.transferred = true
+      this.throttledRequests.shift()
+      this.madeProgress = true
       // Send one request per round, so that rate-limited peers share the bandwidth.
-      if (down.limited && this.held.count > 0) return Math.max(YIELD_MS, down.waitMs(nowMs))
+      if (down.limited && this.throttledRequests.count > 0) return Math.max(YIELD_MS, down.waitMs(nowMs))
     }
     return 0
   }
@@ -373,7 +373,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     if (this.secondsSinceReceive > IDLE_TIMEOUT_SECONDS && this.pendingInput === null)
       this.close(`no message for ${IDLE_TIMEOUT_SECONDS} seconds`)
     else if (this.secondsSinceSend >= KEEP_ALIVE_SECONDS) {
-      this.messenger.write(KEEP_ALIVE)
+      this.transport.write(KEEP_ALIVE)
       this.secondsSinceSend = 0
     }
   }
@@ -381,7 +381,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   close(reason: string): void {
     if (this.isClosed) return
     this.end(reason)
-    this.messenger.close()
+    this.transport.close()
   }
 
   /** Called when the peer or the network closes the connection. */

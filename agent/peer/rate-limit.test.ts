@@ -3,39 +3,39 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { Allowance, Bucket } from './rate-limit.ts'
+import { RateLimiter, Bucket } from './rate-limit.ts'
 
 const SECONDS = 10
 const BLOCK_BYTES = 16 * 1024
 
 /** Returns the average bytes per second over ten seconds, with timers up to `lateMs` late. */
-function spent(allowance: Allowance, lateMs: number): number {
+function spent(limiter: RateLimiter, timerDelayMs: number): number {
   const random = new Random(1)
   let bytes = 0
   for (let nowMs = 0; nowMs < SECONDS * 1000; ) {
-    const wait = allowance.waitMs(nowMs)
+    const wait = limiter.waitMs(nowMs)
     if (wait === 0) {
-      allowance.spend(BLOCK_BYTES)
+      limiter.spend(BLOCK_BYTES)
       bytes += BLOCK_BYTES
-    } else nowMs += wait + random.below(lateMs)
+    } else nowMs += wait + random.below(timerDelayMs)
   }
   return bytes / SECONDS
 }
 
-function limited(perSecond: number): Bucket {
+function limited(bytesPerSecond: number): Bucket {
   const bucket = new Bucket()
-  bucket.limit(perSecond, 0)
+  bucket.limit(bytesPerSecond, 0)
   return bucket
 }
 
-for (const perSecond of [300_000, 5_000_000, 100_000_000])
-  test(`a limit of ${perSecond} bytes per second is met within 3 % with late timers`, () => {
-    const off = spent(new Allowance(new Bucket(), limited(perSecond)), 30) / perSecond - 1
+for (const bytesPerSecond of [300_000, 5_000_000, 100_000_000])
+  test(`a limit of ${bytesPerSecond} bytes per second is met within 3 % with late timers`, () => {
+    const off = spent(new RateLimiter(new Bucket(), limited(bytesPerSecond)), 30) / bytesPerSecond - 1
     assert.ok(Math.abs(off) < 0.03, `${(100 * off).toFixed(1)} %`)
   })
 
 test('the lowest of several limits applies', () => {
-  const rate = spent(new Allowance(limited(2_000_000), limited(400_000), limited(1_000_000)), 10)
+  const rate = spent(new RateLimiter(limited(2_000_000), limited(400_000), limited(1_000_000)), 10)
   assert.ok(Math.abs(rate / 400_000 - 1) < 0.03)
 })
 

@@ -7,19 +7,19 @@ const BURST_SECONDS = 0.2
 /** A token bucket that several connections may share. */
 export class Bucket {
   /** Bytes per second, or null for no limit. */
-  private perSecond: number | null = null
+  private bytesPerSecond: number | null = null
   private tokens = 0
   private atMs = 0
 
   get limited(): boolean {
-    return this.perSecond !== null
+    return this.bytesPerSecond !== null
   }
 
   /** Sets the rate. Existing debt is capped at 0.2 s of the new rate. */
-  limit(perSecond: number | null, nowMs: number): void {
-    if (this.perSecond !== null) this.fill(nowMs)
-    this.perSecond = perSecond
-    this.tokens = perSecond === null ? 0 : Math.max(this.tokens, -perSecond * BURST_SECONDS)
+  limit(bytesPerSecond: number | null, nowMs: number): void {
+    if (this.bytesPerSecond !== null) this.refill(nowMs)
+    this.bytesPerSecond = bytesPerSecond
+    this.tokens = bytesPerSecond === null ? 0 : Math.max(this.tokens, -bytesPerSecond * BURST_SECONDS)
     this.atMs = nowMs
   }
 
@@ -28,24 +28,24 @@ export class Bucket {
    * the limit is 0.
    */
   waitMs(nowMs: number): number {
-    if (this.perSecond === null) return 0
-    this.fill(nowMs)
-    return this.tokens >= 0 ? 0 : (-this.tokens * 1000) / this.perSecond
+    if (this.bytesPerSecond === null) return 0
+    this.refill(nowMs)
+    return this.tokens >= 0 ? 0 : (-this.tokens * 1000) / this.bytesPerSecond
   }
 
   spend(bytes: number): void {
-    if (this.perSecond !== null) this.tokens -= bytes
+    if (this.bytesPerSecond !== null) this.tokens -= bytes
   }
 
-  private fill(nowMs: number): void {
-    const perSecond = this.perSecond!
-    this.tokens = Math.min(perSecond * BURST_SECONDS, this.tokens + ((nowMs - this.atMs) / 1000) * perSecond)
+  private refill(nowMs: number): void {
+    const bytesPerSecond = this.bytesPerSecond!
+    this.tokens = Math.min(bytesPerSecond * BURST_SECONDS, this.tokens + ((nowMs - this.atMs) / 1000) * bytesPerSecond)
     this.atMs = nowMs
   }
 }
 
 /** All limits that apply to one peer in one direction: per peer, per torrent and global. */
-export class Allowance {
+export class RateLimiter {
   private readonly buckets: readonly Bucket[]
 
   constructor(...buckets: readonly Bucket[]) {

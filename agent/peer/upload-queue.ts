@@ -4,7 +4,7 @@
 import { BLOCK_HEAD_BYTES, encodeBlockHead } from '@skep/wire/bittorrent/peer-wire.ts'
 import { BlockQueue } from './block-queue.ts'
 import type { PeerTransport } from './transport/transport.ts'
-import type { Allowance } from './rate-limit.ts'
+import type { RateLimiter } from './rate-limit.ts'
 
 /** The torrent's source of blocks to upload. */
 export type BlockSource = {
@@ -31,28 +31,28 @@ const READ_AHEAD_BYTES = 1024 * 1024
 
 export class UploadQueue {
   private readonly queue = new BlockQueue(MAX_QUEUED_REQUESTS)
-  private readonly messenger: PeerTransport
+  private readonly transport: PeerTransport
   private readonly source: BlockSource
-  private readonly allowance: Allowance
-  private readonly served: (blocks: number, bytes: number) => void
+  private readonly limiter: RateLimiter
+  private readonly onServed: (blocks: number, bytes: number) => void
   private readonly lent: Uint8Array[] = []
   private lentBytes = 0
   private headers: Buffer | null = null
   private batchBytes = MIN_BATCH_BYTES
   private sentMs = 0
   /** The piece being read from disk, or -1 if none. */
-  awaits = -1
+  loadingPiece = -1
 
   constructor(
-    messenger: PeerTransport,
+    transport: PeerTransport,
     source: BlockSource,
-    allowance: Allowance,
-    served: (blocks: number, bytes: number) => void,
+    limiter: RateLimiter,
+    onServed: (blocks: number, bytes: number) => void,
   ) {
-    this.messenger = messenger
+    this.transport = transport
     this.source = source
-    this.allowance = allowance
-    this.served = served
+    this.limiter = limiter
+    this.onServed = onServed
   }
 
   get waiting(): number {
@@ -65,13 +65,13 @@ export class UploadQueue {
   }
 
   /** Cancels a request. Returns false if it is no longer queued. */
-  withdraw(piece: number, begin: number, length: number): boolean {
+  cancel(piece: number, begin: number, length: number): boolean {
     return this.queue.remove(piece, begin, length)
   }
 
-  waitingOf(piece: number): readonly { readonly begin: number; readonly length: number }[] {
+  queuedRequestsOf(piece: number): readonly { readonly begin: number; readonly length: number }[] {
     const found: { begin: number; length: number }[] = []
-    this.queue.each((of, begin, length) => of !== piece || found.push({ begin, length }) > 0)
+    this.queue.each((queuedPiece, begin, length) => queuedPiece !== piece || found.push({ begin, length }) > 0)
     return found
   }
 
@@ -89,16 +89,16 @@ export class UploadQueue {
    * milliseconds, or 0 if it does not apply.
    */
   transfer(nowMs: number): number {
-    if (this.queue.count === 0 || this.lent.length > 0 || this.awaits >= 0) return 0
-    const wait = this.allowance.waitMs(nowMs)
+    if (this.queue.count === 0 || this.lent.length > 0 || this.loadingPiece >= 0) return 0
+    const wait = this.limiter.waitMs(nowMs)
     if (wait > 0) return wait
-    const maxBytes = this.allowance.limited ? 1 : this.batchBytes
+    const maxBytes = this.limiter.limited ? 1 : this.batchBytes
     while (this.queue.count > 0 && this.lentBytes < maxBytes && this.lent.length < BATCH_BLOCKS)
       if (!this.lendNext()) break
     if (this.lent.length === 0) this.readAhead()
     else {
       this.sentMs = nowMs
-      this.allowance.spend(this.lentBytes)
+      this.limiter.spend(this.lentBytes)
       this.write()
     }
     return 0
@@ -118,12 +118,12 @@ export class UploadQueue {
 
   private write(): void {
     const [headers, last] = [this.headers!, this.lent.length - 1]
-    this.messenger.gather()
+    this.transport.cork()
     for (let i = 0; i <= last; i++) {
-      this.messenger.write(headers.subarray(i * BLOCK_HEAD_BYTES, (i + 1) * BLOCK_HEAD_BYTES))
-      this.messenger.write(this.lent[i]!, i === last ? this.onWritten : undefined)
+      this.transport.write(headers.subarray(i * BLOCK_HEAD_BYTES, (i + 1) * BLOCK_HEAD_BYTES))
+      this.transport.write(this.lent[i]!, i === last ? this.onWritten : undefined)
     }
-    this.messenger.send()
+    this.transport.send()
   }
 
   private readonly onWritten = (): void => {
@@ -131,14 +131,14 @@ export class UploadQueue {
     for (const block of this.lent) this.source.release(block)
     this.lent.length = 0
     this.lentBytes = 0
-    const took = performance.now() - this.sentMs
-    if (took < QUICK_MS) this.batchBytes = Math.min(MAX_BATCH_BYTES, this.batchBytes * 2)
-    else if (took > SLOW_MS) this.batchBytes = Math.max(MIN_BATCH_BYTES, this.batchBytes / 2)
-    this.served(blocks, bytes)
+    const elapsedMs = performance.now() - this.sentMs
+    if (elapsedMs < QUICK_MS) this.batchBytes = Math.min(MAX_BATCH_BYTES, this.batchBytes * 2)
+    else if (elapsedMs > SLOW_MS) this.batchBytes = Math.max(MIN_BATCH_BYTES, this.batchBytes / 2)
+    this.onServed(blocks, bytes)
   }
 
   private readAhead(): void {
-    this.awaits = this.queue.piece
+    this.loadingPiece = this.queue.piece
     let ahead = 0
     this.queue.each((piece, begin, length) => {
       this.source.load(piece, begin, length)

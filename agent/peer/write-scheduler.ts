@@ -10,15 +10,15 @@ export const YIELD_MS = 0.001
 
 export type Sender = {
   /** Flushes the messages that are not rate-limited. */
-  say(): void
+  flushMessages(): void
   /**
    * Sends rate-limited traffic. Returns the milliseconds to wait for the limit, or 0 if no limit is blocking.
    */
-  transfer(nowMs: number): number
+  sendRateLimited(nowMs: number): number
   /** True if the last `transfer` sent anything. */
-  readonly transferred: boolean
+  readonly madeProgress: boolean
   /** True while the sender is scheduled for the next flush. */
-  listed: boolean
+  isScheduled: boolean
 }
 
 export class SendScheduler {
@@ -28,8 +28,8 @@ export class SendScheduler {
 
   /** Schedules `sender` for the next flush. */
   add(sender: Sender): void {
-    if (sender.listed) return
-    sender.listed = true
+    if (sender.isScheduled) return
+    sender.isScheduled = true
     if (this.scheduled.push(sender) === 1) process.nextTick(this.flush)
   }
 
@@ -44,10 +44,10 @@ export class SendScheduler {
     const nowMs = performance.now()
     let minWait = Number.POSITIVE_INFINITY
     for (const sender of scheduled) {
-      sender.listed = false
-      sender.say()
+      sender.isScheduled = false
+      sender.flushMessages()
       if (this.limited.has(sender)) continue
-      const wait = sender.transfer(nowMs)
+      const wait = sender.sendRateLimited(nowMs)
       if (wait === 0) continue
       this.limited.add(sender)
       minWait = Math.min(minWait, wait)
@@ -63,9 +63,9 @@ export class SendScheduler {
       progressed = false
       minWait = Number.POSITIVE_INFINITY
       for (const sender of [...this.limited]) {
-        const wait = sender.transfer(nowMs)
-        progressed ||= sender.transferred
-        if (wait === 0 || sender.transferred) this.limited.delete(sender)
+        const wait = sender.sendRateLimited(nowMs)
+        progressed ||= sender.madeProgress
+        if (wait === 0 || sender.madeProgress) this.limited.delete(sender)
         if (wait === 0) continue
         this.limited.add(sender)
         minWait = Math.min(minWait, wait)

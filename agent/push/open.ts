@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
-import { pushRefusal } from '@skep/wire/agent/push.ts'
+import { pushAddressPolicy } from '@skep/wire/agent/push.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import { NotificationDetector } from './events.ts'
@@ -24,32 +24,32 @@ export type OpenPushOptions = {
   readonly services: readonly string[]
   readonly torrents: () => Iterable<TorrentRow>
   readonly log: Logger
-  readonly ends: (() => unknown)[]
+  readonly cleanups: (() => unknown)[]
 }
 
 /** Starts Web Push notifications. Rejects with `UsageError` if the state file is invalid. */
 export async function openPushes(options: OpenPushOptions): Promise<PushNotifier> {
-  const { dataDir, name, contact, services, torrents, log, ends } = options
+  const { dataDir, name, contact, services, torrents, log, cleanups } = options
   const path = join(dataDir, FILE)
   const text = await readFileIfExists(path)
   const pushes = new PushNotifier({
-    known: text === null ? null : readPushes(String(text), path),
+    stored: text === null ? null : readPushes(String(text), path),
     save: (state) =>
       writeFileAtomic(path, `${JSON.stringify(state, null, 1)}\n`).catch(({ message }: Error) => {
         throw new CommandError('impossible', `cannot save the push subscriptions: ${message}`)
       }),
     ...{ contact, from: name },
-    refusal: pushRefusal(services),
-    note: (reason) => log.warn({ reason }, 'cannot send a notification'),
+    checkAddress: pushAddressPolicy(services),
+    onError: (reason) => log.warn({ reason }, 'cannot send a notification'),
   })
   const detector = new NotificationDetector()
   // Poll even without subscribers, so that a new subscriber gets the very next event.
   const poll = (): void => {
-    for (const notice of detector.look(torrents(), Date.now())) pushes.tell(notice)
+    for (const notification of detector.detect(torrents(), Date.now())) pushes.notify(notification)
   }
   poll()
   const timer = setInterval(poll, POLL_MS)
-  ends.push(() => {
+  cleanups.push(() => {
     clearInterval(timer)
     pushes.stop()
   })

@@ -11,7 +11,7 @@ import {
   type PushSubscriptionInfo,
   push,
 } from '@skep/cli/push.ts'
-import type { Notice } from '@skep/wire/agent/notification.ts'
+import type { AgentNotification } from '@skep/wire/agent/notification.ts'
 import type { PushApi } from '../api/agent.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 
@@ -30,27 +30,27 @@ export type StoredPushState = { readonly keys: PushKeys; readonly browsers: read
 
 export type PushNotifierOptions = Omit<PushOptions, 'keys'> & {
   /** The persisted state, or null if there is none yet. */
-  readonly known: StoredPushState | null
+  readonly stored: StoredPushState | null
   /** Persists the state. Resolves once it is on disk, or rejects with a command error. */
-  readonly save: (kept: StoredPushState) => Promise<void>
+  readonly save: (state: StoredPushState) => Promise<void>
   /** The agent's name, included in notifications to tell several agents apart. */
   readonly from: string | null
-  readonly note: (text: string) => void
+  readonly onError: (text: string) => void
 }
 
 export class PushNotifier implements PushApi {
-  private readonly o: PushNotifierOptions
+  private readonly options: PushNotifierOptions
   private keys: PushKeys | null
   private browsers: readonly StoredSubscription[]
   private readonly retryTimers = new Set<NodeJS.Timeout>()
 
   constructor(options: PushNotifierOptions) {
-    this.o = options
-    this.keys = options.known?.keys ?? null
-    this.browsers = options.known?.browsers ?? []
+    this.options = options
+    this.keys = options.stored?.keys ?? null
+    this.browsers = options.stored?.browsers ?? []
   }
 
-  async key(): Promise<string> {
+  async publicKey(): Promise<string> {
     if (this.keys === null) {
       this.keys = newPushKeys()
       await this.save()
@@ -58,7 +58,7 @@ export class PushNotifier implements PushApi {
     return this.keys.publicKey
   }
 
-  async begin(subscription: PushSubscriptionInfo, device: string | null): Promise<void> {
+  async subscribe(subscription: PushSubscriptionInfo, device: string | null): Promise<void> {
     // A device has one subscription, so a new one replaces the old.
     const others = this.browsers.filter(
       (known) => known.endpoint !== subscription.endpoint && (device === null || known.device !== device),
@@ -69,16 +69,16 @@ export class PushNotifier implements PushApi {
         `${MAX_SUBSCRIPTIONS} browsers are subscribed, which is the limit; disable notifications on one first`,
       )
     this.browsers = [...others, { ...subscription, device }]
-    await this.key()
+    await this.publicKey()
     await this.save()
   }
 
-  async end(endpoint: string): Promise<void> {
+  async unsubscribe(endpoint: string): Promise<void> {
     await this.retain((known) => known.endpoint !== endpoint)
   }
 
   /** Removes a revoked device's subscription. Save errors are ignored. */
-  revoked(device: string): void {
+  onDeviceRevoked(device: string): void {
     void this.retain((known) => known.device !== device).catch(() => {})
   }
 
@@ -87,13 +87,13 @@ export class PushNotifier implements PushApi {
     if (browser === undefined)
       throw new CommandError('unknown', 'this browser is not subscribed to notifications')
     const pushed = await this.send(browser, { kind: 'test' })
-    if (pushed.kind === 'gone')
+    if (pushed.kind === 'expired')
       throw new CommandError('impossible', 'the push subscription of this browser has expired')
     if (pushed.kind !== 'sent') throw new CommandError('impossible', pushed.reason)
   }
 
   /** Sends a notification to all subscriptions, retrying temporary failures. */
-  tell(notification: Notice): void {
+  notify(notification: AgentNotification): void {
     for (const browser of this.browsers) void this.sendWithRetry(browser, notification, 0)
   }
 
@@ -103,15 +103,15 @@ export class PushNotifier implements PushApi {
 
   private async sendWithRetry(
     browser: StoredSubscription,
-    notification: Notice,
+    notification: AgentNotification,
     tries: number,
   ): Promise<void> {
     const pushed = await this.send(browser, notification)
-    if (pushed.kind === 'failed') this.o.note(pushed.reason)
-    if (pushed.kind !== 'later') return
+    if (pushed.kind === 'failed') this.options.onError(pushed.reason)
+    if (pushed.kind !== 'retry') return
     const afterMs = RETRY_DELAYS_MS[tries]
     if (afterMs === undefined || this.retryTimers.size >= MAX_PENDING_RETRIES)
-      return this.o.note(pushed.reason)
+      return this.options.onError(pushed.reason)
     const timer = setTimeout(() => {
       this.retryTimers.delete(timer)
       if (this.browsers.includes(browser)) void this.sendWithRetry(browser, notification, tries + 1)
@@ -120,23 +120,23 @@ export class PushNotifier implements PushApi {
     this.retryTimers.add(timer)
   }
 
-  private async send(browser: StoredSubscription, notification: Notice): Promise<PushResult> {
-    const { from } = this.o
+  private async send(browser: StoredSubscription, notification: AgentNotification): Promise<PushResult> {
+    const { from } = this.options
     const text = JSON.stringify(from === null ? notification : { ...notification, from })
-    const pushed = await push(browser, text, topicOf(notification), { ...this.o, keys: this.keys! })
-    if (pushed.kind === 'gone') await this.end(browser.endpoint).catch(() => {})
+    const pushed = await push(browser, text, topicOf(notification), { ...this.options, keys: this.keys! })
+    if (pushed.kind === 'expired') await this.unsubscribe(browser.endpoint).catch(() => {})
     return pushed
   }
 
-  private async retain(which: (known: StoredSubscription) => boolean): Promise<void> {
-    const left = this.browsers.filter(which)
-    if (left.length === this.browsers.length) return
-    this.browsers = left
+  private async retain(predicate: (known: StoredSubscription) => boolean): Promise<void> {
+    const remaining = this.browsers.filter(predicate)
+    if (remaining.length === this.browsers.length) return
+    this.browsers = remaining
     await this.save()
   }
 
   private save(): Promise<void> {
-    return this.o.save({ keys: this.keys!, browsers: this.browsers })
+    return this.options.save({ keys: this.keys!, browsers: this.browsers })
   }
 }
 
@@ -144,7 +144,7 @@ export class PushNotifier implements PushApi {
  * Returns the push topic, so that a torrent's newer notification replaces an undelivered one. It is hashed to
  * hide the infohash from the push service.
  */
-const topicOf = (notification: Notice): string =>
+const topicOf = (notification: AgentNotification): string =>
   createHash('sha256')
     .update('infoHash' in notification ? notification.infoHash : notification.kind)
     .digest('base64url')

@@ -4,22 +4,22 @@ import type { Logger } from '@skep/cli/log.ts'
 import type { Dht } from '../discovery/dht/dht.ts'
 import type { Clusters } from '../discovery/local/clusters.ts'
 import type { LocalPeers } from '../discovery/local/local.ts'
-import type { Reach } from '../discovery/address-policy.ts'
+import type { AddressPolicy } from '../discovery/address-policy.ts'
 import type { Signer } from '../discovery/trackers/signer.ts'
 import type { Trackers } from '../discovery/trackers/trackers.ts'
 import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
-import type { Peers } from '../engine/peer-manager.ts'
+import type { PeerManager } from '../engine/peer-manager.ts'
 import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
 
-export type Shared = {
+export type SessionContext = {
   readonly log: Logger
-  readonly keeping: TorrentRecordStore
-  readonly peers: Peers
+  readonly recordStore: TorrentRecordStore
+  readonly peers: PeerManager
   readonly trackers: Trackers
   /** Signs requests with the agent's client key. Null if there is no key. */
   readonly signer: Signer | null
   /** Policy for which addresses the URLs in torrents may reach. */
-  readonly reach: Reach
+  readonly addressPolicy: AddressPolicy
   /** The `User-Agent` header of HTTP requests. */
   readonly userAgent: string
   /** Limits the concurrent downloads from the `xs` URLs of all magnet links. */
@@ -27,7 +27,7 @@ export type Shared = {
   /** The DHT node, or null if the DHT is disabled. */
   readonly dht: Dht | null
   /** Local service discovery (BEP 14), or null if it is disabled. */
-  readonly local: LocalPeers | null
+  readonly localDiscovery: LocalPeers | null
   /** Discovery of trackers on the local network, or null if it is disabled. */
   readonly clusters: Clusters | null
   /** Trackers from `--tracker`, which are used for all public torrents. */

@@ -6,7 +6,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
-import type { Link } from '../commands/connection.ts'
+import type { AgentClient } from '../commands/connection.ts'
 import { readTorrent } from './sources.ts'
 import { agent, folder } from '../whole.case.ts'
 
@@ -22,18 +22,18 @@ const PERSONAL = [
 ]
 
 /** Adds a paused torrent with these top-level fields, and exports it with and without passkeys. */
-async function exported(link: Link, name: string, isPrivate: boolean, fields: Record<string, Encodable>) {
+async function exported(link: AgentClient, name: string, isPrivate: boolean, fields: Record<string, Encodable>) {
   const pieces = hash('sha1', 'a', 'buffer')
   const info = { name, length: 1, 'piece length': 16_384, pieces, private: Number(isPrivate) }
   const original = encode({ ...fields, info }).toBase64()
   const source = { kind: 'torrent', torrent: original } as const
-  const { infoHash } = await link.ask({ command: 'add', source, start: 'paused' })
-  const result = await link.ask({ command: 'export', torrent: infoHash })
+  const { infoHash } = await link.request({ command: 'add', source, start: 'paused' })
+  const result = await link.request({ command: 'export', torrent: infoHash })
   const read = readTorrent(Uint8Array.fromBase64(result.torrent))
   assert.equal(read.infoHashV1!.toHex(), infoHash)
   assert.doesNotMatch(JSON.stringify(result) + atob(result.torrent), new RegExp(KEY), name)
-  const full = await link.ask({ command: 'export', torrent: infoHash, tickets: true })
-  assert.deepEqual([full.torrent, full.ticketsLeftOut, full.fieldsLeftOut], [original, 0, []])
+  const full = await link.request({ command: 'export', torrent: infoHash, tickets: true })
+  assert.deepEqual([full.torrent, full.omittedTrackersCount, full.omittedFields], [original, 0, []])
   return { ...result, original, tiers: read.tiers }
 }
 
@@ -49,8 +49,8 @@ test('`export` leaves out every field of a private torrent that can hold a passk
     'x-user': { key: KEY },
   })
   assert.deepEqual(result.tiers, [])
-  assert.equal(result.ticketsLeftOut, 7)
-  assert.deepEqual(result.fieldsLeftOut, ['comment', 'httpseeds', 'url-list', 'x-user'])
+  assert.equal(result.omittedTrackersCount, 7)
+  assert.deepEqual(result.omittedFields, ['comment', 'httpseeds', 'url-list', 'x-user'])
 })
 
 test('`export` of a public torrent keeps only the tracker URLs that have no room for a passkey', async (t) => {
@@ -60,7 +60,7 @@ test('`export` of a public torrent keeps only the tracker URLs that have no room
       'announce-list': [[url], [PLAIN]],
       comment: url,
     })
-    assert.deepEqual([listed.tiers, listed.ticketsLeftOut], [[[PLAIN]], 1])
+    assert.deepEqual([listed.tiers, listed.omittedTrackersCount], [[[PLAIN]], 1])
     await exported(link, `ignored ${i}`, false, { announce: url, 'announce-list': [[PLAIN]] })
   }
   const fields = { 'announce-list': [[PLAIN]], comment: 'Hello', 'url-list': `http://${HOST}/files/` }
@@ -71,33 +71,33 @@ test('`export` of a public torrent keeps only the tracker URLs that have no room
 test('a magnet link cannot be exported while it is unknown whether the torrent is private', async (t) => {
   const { link } = await agent(await folder(t))
   const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}&tr=${encodeURIComponent(PERSONAL[0]!)}`
-  const { infoHash: torrent } = await link.ask({ command: 'add', source: { kind: 'magnet', magnet } })
-  await assert.rejects(link.ask({ command: 'export', torrent }))
-  const shown = await link.ask({ command: 'show', torrent, parts: ['trackers', 'log'] })
-  assert.doesNotMatch(JSON.stringify([shown, await link.ask({ command: 'list' })]), new RegExp(KEY))
+  const { infoHash: torrent } = await link.request({ command: 'add', source: { kind: 'magnet', magnet } })
+  await assert.rejects(link.request({ command: 'export', torrent }))
+  const details = await link.request({ command: 'show', torrent, parts: ['trackers', 'log'] })
+  assert.doesNotMatch(JSON.stringify([details, await link.request({ command: 'list' })]), new RegExp(KEY))
 })
 
 test('`publish` includes passkeys only when asked, also for a torrent that it published before', async (t) => {
-  const home = await folder(t)
-  const { link } = await agent(home, { trackers: [...PERSONAL, PLAIN] })
-  assert.doesNotMatch(JSON.stringify(await link.ask({ command: 'list' })), new RegExp(KEY))
-  const path = join(home, 'files/film')
+  const baseDir = await folder(t)
+  const { link } = await agent(baseDir, { trackers: [...PERSONAL, PLAIN] })
+  assert.doesNotMatch(JSON.stringify(await link.request({ command: 'list' })), new RegExp(KEY))
+  const path = join(baseDir, 'files/film')
   await writeFile(path, 'a')
   for (const isPrivate of [false, true])
-    for (const tickets of [false, true, false]) {
-      const result = await link.ask({
+    for (const passkeys of [false, true, false]) {
+      const result = await link.request({
         command: 'publish',
         path,
         private: isPrivate,
-        tickets,
+        tickets: passkeys,
         comment: 'Mine',
       })
       const file = await readFile(result.torrent, 'latin1')
-      assert.deepEqual([file.includes(KEY), result.magnet.includes(KEY)], [tickets, tickets])
+      assert.deepEqual([file.includes(KEY), result.magnet.includes(KEY)], [passkeys, passkeys])
       assert.deepEqual([file.includes(PLAIN), file.includes('Mine')], [true, true])
       assert.doesNotMatch(result.magnet, /btmh/, 'the default is v1')
-      assert.equal(result.ticketsLeftOut, tickets ? 0 : PERSONAL.length)
-      const full = await link.ask({ command: 'export', torrent: result.infoHash, tickets: true })
+      assert.equal(result.omittedTrackersCount, passkeys ? 0 : PERSONAL.length)
+      const full = await link.request({ command: 'export', torrent: result.infoHash, tickets: true })
       for (const url of PERSONAL) assert.ok(atob(full.torrent).includes(url), url)
     }
 })

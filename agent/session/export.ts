@@ -25,7 +25,7 @@ export type Original = {
   readonly isOwn: boolean
 }
 
-export type Sharing = Pick<Exported, 'magnet' | 'ticketsLeftOut' | 'fieldsLeftOut'> & {
+export type SharedTorrent = Pick<Exported, 'magnet' | 'omittedTrackersCount' | 'omittedFields'> & {
   readonly bytes: Uint8Array
 }
 
@@ -36,7 +36,7 @@ export type Sharing = Pick<Exported, 'magnet' | 'ticketsLeftOut' | 'fieldsLeftOu
  *   peers. All other torrents keep the URLs that `shareableUrl` accepts.
  * - A private torrent, or one that lost a tracker URL, also loses its web seeds, comment and unknown fields.
  */
-export function share({ bytes, contents, tiers, isOwn }: Original, withPasskeys: boolean): Sharing {
+export function exportForSharing({ bytes, contents, tiers, isOwn }: Original, withPasskeys: boolean): SharedTorrent {
   const decoded = decodeMembers(bytes, STORED_LIMITS)
   if (!decoded.ok) throw new RangeError(decoded.reason)
   const shared = (url: string): string | null =>
@@ -47,15 +47,15 @@ export function share({ bytes, contents, tiers, isOwn }: Original, withPasskeys:
   const urls = sharedTiers.flat()
   // The file can have URLs that the agent ignores, such as `announce` beside `announce-list`.
   const inFile = TRACKER_FIELDS.flatMap((field) => stringsIn(decoded.value.get(field)?.value))
-  const ticketsLeftOut = [...new Set([...tiers.flat(), ...inFile])].filter(
+  const omittedTrackersCount = [...new Set([...tiers.flat(), ...inFile])].filter(
     (url) => shared(url) !== url,
   ).length
-  const isPersonal = !withPasskeys && !isOwn && (contents.private || ticketsLeftOut > 0)
+  const isPersonal = !withPasskeys && !isOwn && (contents.private || omittedTrackersCount > 0)
   const fields = new Map([...decoded.value].map(([field, { raw }]) => [field, raw]))
   const leftOut = isPersonal
     ? [...fields.keys()].filter((field) => !CONTENT_FIELDS.includes(field) && !TRACKER_FIELDS.includes(field))
     : []
-  const isUnchanged = ticketsLeftOut === 0 && !isPersonal && urls.every((url) => inFile.includes(url))
+  const isUnchanged = omittedTrackersCount === 0 && !isPersonal && urls.every((url) => inFile.includes(url))
   for (const field of [...leftOut, ...TRACKER_FIELDS]) fields.delete(field)
   if (urls.length > 0) fields.set('announce', encode(urls[0]!))
   if (urls.length > 1) fields.set('announce-list', encode(sharedTiers))
@@ -69,8 +69,8 @@ export function share({ bytes, contents, tiers, isOwn }: Original, withPasskeys:
       sizeBytes: sizeOf(contents).sizeBytes,
       trackers: urls,
     }),
-    ticketsLeftOut,
-    fieldsLeftOut: leftOut
+    omittedTrackersCount,
+    omittedFields: leftOut
       .slice(0, MAX_FIELDS_REPORTED)
       .map((field) => field.slice(0, MAX_FIELD_NAME_LENGTH)),
   }

@@ -11,14 +11,14 @@ import type {
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
 import { publicUrl, shareableUrl, skepPasskeyOf, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
-import type { ControlledAgent, MediaFile, OwnCommand } from '../api/agent.ts'
+import type { ControlledAgent, MediaFile, AgentCommand } from '../api/agent.ts'
 import { CommandError } from '../api/auth/command-error.ts'
-import { makeTorrent } from '../create/create.ts'
-import type { Reach } from '../discovery/address-policy.ts'
+import { createTorrent } from '../create/create.ts'
+import type { AddressPolicy } from '../discovery/address-policy.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
-import type { Shared } from './context.ts'
-import { share } from './export.ts'
+import type { SessionContext } from './context.ts'
+import { exportForSharing } from './export.ts'
 import { candidateOf } from './state/priorities.ts'
 import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
 import { findSource, readTorrent } from './sources.ts'
@@ -26,21 +26,21 @@ import type { Origin } from './state/state-store.ts'
 import { keptFiles } from './status.ts'
 import { reportPublication, servicesOf } from './tracker-api.ts'
 
-type HandledCommand = Exclude<Command, { command: OwnCommand }>
+type HandledCommand = Exclude<Command, { command: AgentCommand }>
 type CommandOf<C extends HandledCommand['command']> = Extract<HandledCommand, { command: C }>
 type Result = Results[keyof Results] | null
 
 export type CommandHandlerOptions = {
   readonly session: Session
-  readonly places: AllowedPaths
+  readonly allowedPaths: AllowedPaths
   readonly downloadDir: string
   /** Free space monitor for the disk of `downloadDir`. */
-  readonly room: FreeSpaceMonitor
+  readonly freeSpace: FreeSpaceMonitor
   /** Returns the network access policy for a user-supplied URL. */
-  readonly reach: (url: string) => Reach
-  readonly shared: Pick<
-    Shared,
-    'peers' | 'dht' | 'keeping' | 'extraTrackers' | 'signer' | 'now' | 'log' | 'userAgent'
+  readonly addressPolicy: (url: string) => AddressPolicy
+  readonly context: Pick<
+    SessionContext,
+    'peers' | 'dht' | 'recordStore' | 'extraTrackers' | 'signer' | 'now' | 'log' | 'userAgent'
   >
   readonly name: string
   readonly version: string
@@ -53,37 +53,37 @@ export type CommandHandlerOptions = {
 }
 
 export class CommandHandler implements ControlledAgent {
-  private readonly o: CommandHandlerOptions
+  private readonly options: CommandHandlerOptions
   /** Masked tracker URLs. The array is never replaced, so state patches do not resend it. */
   private readonly trackers: readonly string[]
 
   constructor(options: CommandHandlerOptions) {
-    this.o = options
-    this.trackers = options.shared.extraTrackers.map(maskedUrl)
+    this.options = options
+    this.trackers = options.context.extraTrackers.map(maskedUrl)
   }
 
   agentRow(): AgentRow {
-    const { session, name, version, room, shared, hasCluster } = this.o
-    const { peers, dht } = shared
+    const { session, name, version, freeSpace, context, hasCluster } = this.options
+    const { peers, dht } = context
     const nodes = dht?.view()
     return {
-      ...{ name, version, listenPort: peers.port, freeBytes: room.freeBytes(), cluster: hasCluster },
+      ...{ name, version, listenPort: peers.port, freeBytes: freeSpace.freeBytes(), cluster: hasCluster },
       trackers: this.trackers,
       dhtNodes: nodes === undefined ? null : (nodes[4]?.nodes.good ?? 0) + (nodes[6]?.nodes.good ?? 0),
-      ...session.sums(),
+      ...session.transferSummary(),
     }
   }
 
   torrentRows(): Iterable<TorrentRow> {
-    return this.o.session.rows()
+    return this.options.session.rows()
   }
 
   details(infoHash: string, parts: readonly DetailsPart[]): Details | null {
-    return this.o.session.entries.get(infoHash)?.details(parts) ?? null
+    return this.options.session.entries.get(infoHash)?.details(parts) ?? null
   }
 
   mediaFile(infoHash: string, file: number): MediaFile | null {
-    return this.o.session.entries.get(infoHash)?.mediaFile(file) ?? null
+    return this.options.session.entries.get(infoHash)?.mediaFile(file) ?? null
   }
 
   /**
@@ -100,7 +100,7 @@ export class CommandHandler implements ControlledAgent {
   }
 
   private async dispatch(command: HandledCommand, progress: (share: number) => void): Promise<Result> {
-    const { session, places } = this.o
+    const { session, allowedPaths } = this.options
     switch (command.command) {
       case 'add':
         return await this.add(command)
@@ -121,7 +121,7 @@ export class CommandHandler implements ControlledAgent {
         return await this.limit(command)
       case 'settings': {
         const { down, up, alternative, slowSeeding } = command
-        return await session.set({ down, up, alternative, slowSeeding })
+        return await session.updateSettings({ down, up, alternative, slowSeeding })
       }
       case 'list':
         return { agent: this.agentRow(), torrents: [...this.torrentRows()] }
@@ -132,7 +132,7 @@ export class CommandHandler implements ControlledAgent {
       case 'publish':
         return await this.publish(command, progress)
       case 'browse':
-        return await places.browse(command.path)
+        return await allowedPaths.browse(command.path)
       case 'verify':
         await Promise.all(session.find(command.torrents).map((entry) => entry.verify(command.overwrite)))
         return null
@@ -143,7 +143,7 @@ export class CommandHandler implements ControlledAgent {
         session.find([command.torrent])[0]!.connect(command.peers.map(candidateOf))
         return null
       case 'move':
-        return keptFiles(await session.find([command.torrent])[0]!.move(await places.inside(command.folder)))
+        return keptFiles(await session.find([command.torrent])[0]!.move(await allowedPaths.resolveAllowed(command.folder)))
       case 'rename':
         return keptFiles(await session.find([command.torrent])[0]!.rename(command.file, command.name))
     }
@@ -158,15 +158,15 @@ export class CommandHandler implements ControlledAgent {
     labels,
     overwrite,
   }: CommandOf<'add'>): Promise<Result> {
-    const { session, places, downloadDir, reach } = this.o
-    const into = await places.inside(folder ?? downloadDir)
-    const found = await findSource(source, reach, this.o.shared.userAgent)
+    const { session, allowedPaths, downloadDir, addressPolicy } = this.options
+    const outputPath = await allowedPaths.resolveAllowed(folder ?? downloadDir)
+    const found = await findSource(source, addressPolicy, this.options.context.userAgent)
     const added = await session.add(found, {
-      ...{ folder: into, sequential, trackers, labels, overwrite, whole: false },
+      ...{ folder: outputPath, sequential, trackers, labels, overwrite, whole: false },
       ...{ paused: start === 'paused', untilMetadata: start === 'metadata' },
     })
-    const actual = session.entries.get(added.infoHash)?.kept.folder ?? into
-    return folder === undefined || actual === into ? added : { ...added, staysIn: actual }
+    const actual = session.entries.get(added.infoHash)?.record.folder ?? outputPath
+    return folder === undefined || actual === outputPath ? added : { ...added, staysIn: actual }
   }
 
   /**
@@ -175,13 +175,13 @@ export class CommandHandler implements ControlledAgent {
    */
   async publishFromDir(origin: Origin, hybridHash: string | undefined): Promise<string> {
     const { path } = origin
-    const { shared, signal } = this.o
+    const { context, signal } = this.options
     const hybrid =
       hybridHash === undefined
         ? null
-        : await makeTorrent({ path, version: 'hybrid', hashing: shared.peers.disk.hashing, signal })
+        : await createTorrent({ path, version: 'hybrid', hashPool: context.peers.disk.hashPool, signal })
     const version = hybrid?.ok && hybrid.metainfo.infoHashV1!.toHex() === hybridHash ? 'hybrid' : 'v1'
-    return (await this.publish({ path, version, private: false, tickets: false }, () => {}, origin)).magnet
+    return (await this.publish({ path, version, private: false, passkeys: false }, () => {}, origin)).magnet
   }
 
   private async publish(
@@ -189,15 +189,15 @@ export class CommandHandler implements ControlledAgent {
     progress: (share: number) => void,
     origin: Origin | null = null,
   ): Promise<Results['publish']> {
-    const { session, places, shared, version, signal } = this.o
+    const { session, allowedPaths, context, version, signal } = this.options
     const { name, comment, pieceLengthBytes } = command
     // The web UI sends the agent's own trackers back as `AgentRow` shows them.
     const trackers = (command.trackers ?? []).map((url) =>
-      url.endsWith(MASK) ? (shared.extraTrackers[this.trackers.indexOf(url)] ?? url) : url,
+      url.endsWith(MASK) ? (context.extraTrackers[this.trackers.indexOf(url)] ?? url) : url,
     )
-    const named = trackers.length > 0 ? trackers : shared.extraTrackers
-    const path = await places.inside(command.path)
-    if (await places.boundary.containsReserved(path))
+    const trackerUrls = trackers.length > 0 ? trackers : context.extraTrackers
+    const path = await allowedPaths.resolveAllowed(command.path)
+    if (await allowedPaths.boundary.containsReserved(path))
       throw new CommandError(
         'forbidden',
         `cannot publish ${command.path}: it contains Skep's data directory, with its secret keys`,
@@ -207,67 +207,67 @@ export class CommandHandler implements ControlledAgent {
     if (writer !== undefined)
       throw new CommandError(
         'impossible',
-        `cannot publish ${command.path}: ${writer.kept.name} is still downloading there. Wait until it is complete, or remove it`,
+        `cannot publish ${command.path}: ${writer.record.name} is still downloading there. Wait until it is complete, or remove it`,
       )
     const hashedSinceMs = Date.now()
-    const made = await makeTorrent({
+    const created = await createTorrent({
       ...{ path, version: command.version, private: command.private },
-      ...{ name, comment, pieceLengthBytes, progress, signal, hashing: shared.peers.disk.hashing },
+      ...{ name, comment, pieceLengthBytes, progress, signal, hashPool: context.peers.disk.hashPool },
       createdBy: `Skep ${version}`,
-      createdAt: Math.floor(shared.now() / 1000),
+      createdAt: Math.floor(context.now() / 1000),
     })
-    if (!made.ok) throw new CommandError('impossible', made.reason)
+    if (!created.ok) throw new CommandError('impossible', created.reason)
     const original = {
-      bytes: made.bytes,
-      contents: made.metainfo,
-      tiers: named.map((url) => [url]),
+      bytes: created.bytes,
+      contents: created.metainfo,
+      tiers: trackerUrls.map((url) => [url]),
       isOwn: true,
     }
-    const { bytes, ...sharing } = share(original, command.tickets)
+    const { bytes, ...sharing } = exportForSharing(original, command.passkeys)
     // Announces restore the passkeys from the current options, so a renewed passkey takes effect.
-    const tiers = named.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
+    const tiers = trackerUrls.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
     const found = { ...readTorrent(bytes), tiers }
     const { infoHash, known } = await session.add(found, {
       ...DEFAULT_ADD_OPTIONS,
-      folder: made.folder,
+      folder: created.folder,
       whole: true,
-      names: Object.fromEntries(made.names),
+      names: Object.fromEntries(created.names),
       trackers,
       hashedSinceMs,
       origin,
     })
     // The result names the stored file, and an earlier one may contain passkeys.
-    if (known) await shared.keeping.saveTorrent(infoHash, bytes)
+    if (known) await context.recordStore.saveTorrent(infoHash, bytes)
     // Wait until the torrent is seeding before its link is handed out.
     const entry = session.find([infoHash])[0]!
-    await entry.settle()
+    await entry.reconcile()
     const { state, problem } = entry.toRow()
     if (state === 'failed')
       throw new CommandError('impossible', `cannot seed ${command.path} as ${infoHash}: ${problem}`)
-    const localServices = trackers.length > 0 ? [] : this.o.services
-    reportPublication(shared, servicesOf(localServices, named), made.metainfo)
-    return { ...sharing, infoHash, torrent: shared.keeping.torrentPath(infoHash) }
+    const localServices = trackers.length > 0 ? [] : this.options.services
+    reportPublication(context, servicesOf(localServices, trackerUrls), created.metainfo)
+    return { ...sharing, infoHash, torrent: context.recordStore.torrentPath(infoHash) }
   }
 
   private async limit({ torrents, peer, down, up }: CommandOf<'limit'>): Promise<Result> {
-    const { session } = this.o
+    const { session } = this.options
     if (torrents === undefined && peer !== undefined)
       throw new CommandError('malformed', 'a peer limit needs at least one torrent')
-    if (torrents === undefined) await session.set({ down, up })
+    if (torrents === undefined) await session.updateSettings({ down, up })
     else if (peer !== undefined)
       for (const entry of session.find(torrents)) await entry.limitPeer(candidateOf(peer), { down, up })
     else for (const entry of session.find(torrents)) await entry.limit({ down, up })
     return null
   }
 
-  private async export({ torrent, tickets }: CommandOf<'export'>): Promise<Result> {
-    const [entry] = this.o.session.find([torrent])
+  private async export({ torrent, passkeys }: CommandOf<'export'>): Promise<Result> {
+    const [entry] = this.options.session.find([torrent])
     const { contents, bytes } = await entry!.torrentFile()
-    const { name, tiers, trackers, whole } = entry!.kept
-    const personal = whole ? withPersonalUrls(tiers, [...trackers, ...this.o.shared.extraTrackers]) : tiers
-    const { bytes: file, ...sharing } = share(
+    const { name, tiers, trackers, whole } = entry!.record
+    const personal = whole ? withPersonalUrls(tiers, [...trackers, ...this.options.context.extraTrackers]) : tiers
+    const { bytes: file, ...sharing } = exportForSharing(
       { bytes, contents, tiers: personal, isOwn: whole && !contents.private },
-      tickets,
+      passkeys,
     )
     return { ...sharing, name, torrent: file.toBase64() }
   }

@@ -9,7 +9,7 @@ import type { TrackerView } from '../discovery/trackers/trackers.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 import { leftBytes } from './status.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
-import type { Shared } from './context.ts'
+import type { SessionContext } from './context.ts'
 import type { Candidate, Source } from '../torrent/state/events.ts'
 import { mayUse } from '../torrent/state/private-sources.ts'
 
@@ -29,13 +29,13 @@ const LEFT_ASSUMED_BYTES = 16 * 1024
  */
 export function announceStatsOf(run: TorrentRun | null, metadataPeers: number): AnnounceStats {
   if (run === null) {
-    const wanted = Math.max(0, PEERS_WANTED - metadataPeers)
-    return { uploaded: 0, downloaded: 0, left: LEFT_ASSUMED_BYTES, wanted }
+    const peersWanted = Math.max(0, PEERS_WANTED - metadataPeers)
+    return { uploaded: 0, downloaded: 0, left: LEFT_ASSUMED_BYTES, peersWanted }
   }
   const { complete, peers, upBytes, downBytes } = run.torrent
-  const wanted = complete ? 0 : Math.max(0, PEERS_WANTED - peers.size)
-  const left = leftBytes(run)
-  return { uploaded: upBytes, downloaded: downBytes, left, partial: complete && left > 0, wanted }
+  const peersWanted = complete ? 0 : Math.max(0, PEERS_WANTED - peers.size)
+  const bytesLeft = leftBytes(run)
+  return { uploaded: upBytes, downloaded: downBytes, left: bytesLeft, isPartialSeed: complete && bytesLeft > 0, peersWanted }
 }
 
 /**
@@ -53,15 +53,15 @@ export const peersToRemember = ({ torrent }: TorrentRun): Candidate[] =>
 export type PeerDiscoveryOptions = {
   /** The 20-byte info-hashes. A hybrid torrent has two. */
   readonly infoHashes: readonly Uint8Array[]
-  readonly kept: Pick<TorrentRecord, 'tiers' | 'trackers'>
+  readonly record: Pick<TorrentRecord, 'tiers' | 'trackers'>
   readonly isPrivate: boolean
   /** An earlier session finished the download, and no tracker has acknowledged `completed` yet. */
   readonly completed: boolean
   readonly onCompletedAcknowledged: () => Promise<void>
-  readonly facts: () => AnnounceStats
-  readonly found: (source: Source, peers: readonly Candidate[]) => void
+  readonly stats: () => AnnounceStats
+  readonly onPeers: (source: Source, peers: readonly Candidate[]) => void
   /** Called when a tracker's status changes. */
-  readonly changed: () => void
+  readonly onTrackerChange: () => void
 }
 
 export type PeerDiscovery = {
@@ -71,104 +71,104 @@ export type PeerDiscovery = {
   /** Announces that the download has just completed. */
   completed(): void
   /** Updates the tracker list. Trackers that remain are not announced to again. */
-  tell(kept: Pick<TorrentRecord, 'tiers' | 'trackers'>): void
+  updateTrackers(record: Pick<TorrentRecord, 'tiers' | 'trackers'>): void
   /** Stops discovery. The `stopped` announces are sent in the background; agent shutdown waits for them. */
   stop(): void
 }
 
 /** Periodically scrapes one tracker for a paused torrent, without looking for peers. */
 export function watchSwarm(
-  { trackers, extraTrackers }: Shared,
+  { trackers, extraTrackers }: SessionContext,
   {
     infoHashes,
-    kept,
+    record,
     isPrivate,
-    changed,
-  }: Pick<PeerDiscoveryOptions, 'infoHashes' | 'kept' | 'isPrivate' | 'changed'>,
+    onTrackerChange,
+  }: Pick<PeerDiscoveryOptions, 'infoHashes' | 'record' | 'isPrivate' | 'onTrackerChange'>,
 ): PeerDiscovery {
   const others = mayUse('other-trackers', isPrivate) ? extraTrackers : []
   let views: readonly TrackerView[] = []
-  trackers.name(kept.trackers)
-  const own = withPersonalUrls(kept.tiers, [...kept.trackers, ...extraTrackers]).flat()
-  const stop = trackers.watch(infoHashes[0]!, [...own, ...kept.trackers, ...others], (view) => {
+  trackers.allow(record.trackers)
+  const ownUrls = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackers]).flat()
+  const stop = trackers.scrape(infoHashes[0]!, [...ownUrls, ...record.trackers, ...others], (view) => {
     views = [view]
-    changed()
+    onTrackerChange()
   })
-  return { infoHashes: [], isPrivate, trackers: () => views, completed: () => {}, tell: () => {}, stop }
+  return { infoHashes: [], isPrivate, trackers: () => views, completed: () => {}, updateTrackers: () => {}, stop }
 }
 
 /** Pings the DHT nodes that a .torrent file lists (BEP 5), as far as `Reach` allows their addresses. */
 export function addDhtNodes(
-  { dht, reach }: Shared,
+  { dht, addressPolicy }: SessionContext,
   torrent: Pick<Metainfo, 'private'> & Partial<Pick<Metainfo, 'nodes'>>,
 ): void {
   if (dht === null || !mayUse('dht', torrent.private)) return
   for (const node of torrent.nodes?.slice(0, MAX_DHT_NODES) ?? [])
-    void reach.resolve(node).then((resolved) => {
+    void addressPolicy.resolve(node).then((resolved) => {
       for (const address of resolved.ok ? resolved.addresses.slice(0, 2) : []) dht.addNode(address, node.port)
     })
 }
 
-export function startPeerDiscovery(shared: Shared, options: PeerDiscoveryOptions): PeerDiscovery {
-  const { trackers, dht, local, clusters, peers, extraTrackers } = shared
-  const { infoHashes, isPrivate, completed, onCompletedAcknowledged, facts, found, changed } = options
-  let { kept } = options
-  let following: readonly DhtSubscription[] = []
+export function startPeerDiscovery(shared: SessionContext, options: PeerDiscoveryOptions): PeerDiscovery {
+  const { trackers, dht, localDiscovery, clusters, peers, extraTrackers } = shared
+  const { infoHashes, isPrivate, completed, onCompletedAcknowledged, stats, onPeers, onTrackerChange } = options
+  let { record } = options
+  let dhtSubscriptions: readonly DhtSubscription[] = []
   const others = mayUse('other-trackers', isPrivate)
   /** Announce tiers of the clusters discovered on the local network. */
   let localTiers: readonly (readonly string[])[] = []
   const lists = () => {
-    trackers.name(kept.trackers)
-    const beside = [...kept.trackers, ...(others ? extraTrackers : [])].map((url) => [url])
-    const tiers = withPersonalUrls(kept.tiers, [...kept.trackers, ...extraTrackers])
+    trackers.allow(record.trackers)
+    const extraTiers = [...record.trackers, ...(others ? extraTrackers : [])].map((url) => [url])
+    const tiers = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackers])
     // Local clusters are the last resort for a torrent without its own trackers, after the user's trackers.
-    return { tiers, beside: kept.tiers.length === 0 ? [...beside, ...localTiers] : beside }
+    return { tiers, extraTiers: record.tiers.length === 0 ? [...extraTiers, ...localTiers] : extraTiers }
   }
   const announced = trackers.add({
     ...{ peerId: peers.peerId, infoHashes, ...lists(), private: isPrivate },
     completed,
     onCompletedAcknowledged,
-    facts,
-    onPeers: (those) => found('tracker', those),
+    stats,
+    onPeers: (peers) => onPeers('tracker', peers),
     onState() {
-      changed()
-      for (const one of following) one.trackersFail(announced.failing())
+      onTrackerChange()
+      for (const one of dhtSubscriptions) one.trackersFail(announced.isFailing())
     },
   })
   if (dht !== null && mayUse('dht', isPrivate))
-    following = infoHashes.map((infoHash) =>
-      dht.follow({
-        ...{ infoHash, port: peers.port, trackersFail: announced.failing() },
-        onPeers: (those) => found('dht', those),
+    dhtSubscriptions = infoHashes.map((infoHash) =>
+      dht.subscribe({
+        ...{ infoHash, port: peers.port, trackersFail: announced.isFailing() },
+        onPeers: (peers) => onPeers('dht', peers),
       }),
     )
   const setLists = (retryUrls: readonly string[] = []): void => {
-    const { tiers, beside } = lists()
-    announced.setTiers(tiers, beside, retryUrls)
+    const { tiers, extraTiers } = lists()
+    announced.setTiers(tiers, extraTiers, retryUrls)
   }
   const leaveClusters =
-    others && kept.tiers.length === 0
-      ? clusters?.follow((tiers) => {
+    others && record.tiers.length === 0
+      ? clusters?.subscribe((tiers) => {
           localTiers = tiers
           setLists()
         })
       : undefined
   const leaveLocal = mayUse('lsd', isPrivate)
-    ? local?.follow(infoHashes, (those) => found('lsd', those))
+    ? localDiscovery?.subscribe(infoHashes, (peers) => onPeers('lsd', peers))
     : undefined
   return {
     ...{ infoHashes, isPrivate },
     trackers: () => announced.view(),
     completed: () => announced.completed(),
-    tell(now) {
+    updateTrackers(now) {
       // Retry the trackers that the user has just added. Such a URL may have been blocked until the user
       // named it.
-      const retryUrls = now.trackers.filter((url) => !kept.trackers.includes(url))
-      kept = now
+      const retryUrls = now.trackers.filter((url) => !record.trackers.includes(url))
+      record = now
       setLists(retryUrls)
     },
     stop() {
-      for (const one of following) one.stop()
+      for (const one of dhtSubscriptions) one.stop()
       leaveLocal?.()
       leaveClusters?.()
       void announced.stop()

@@ -4,19 +4,19 @@
 import { join } from 'node:path'
 import type { Added, AgentRow, KeptFile, Removed, Settings, TorrentRow } from '@skep/wire/agent/control.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
-import { slowLimit } from '@skep/wire/agent/seeding.ts'
-import { type ActiveLimits, limitsNow } from './state/speed-schedule.ts'
+import { slowSeedingLimit } from '@skep/wire/agent/seeding.ts'
+import { type ActiveLimits, activeLimitsAt } from './state/speed-schedule.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { exists } from '../storage/fs/file-state.ts'
 import type { Deletion } from '../storage/ownership/remove.ts'
-import { Entry } from './torrent-handle.ts'
+import { TorrentHandle } from './torrent-handle.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import { RECORD_DEFAULTS, type TorrentRecord, withTrackers, withWebSeeds } from './state/state-store.ts'
 import { agentStoppingError } from './state/errors.ts'
 import { keptFiles } from './status.ts'
-import type { Shared } from './context.ts'
+import type { SessionContext } from './context.ts'
 import { readTorrent, STORED_LIMITS, type TorrentSource } from './sources.ts'
-import type { LimitsSet } from './state/priorities.ts'
+import type { LimitsUpdate } from './state/priorities.ts'
 
 /** Interval at which the alternative limit schedule and slow seeding are reevaluated, in milliseconds. */
 const SCHEDULE_MS = 10_000
@@ -37,7 +37,7 @@ const NO_LIMITS: Settings = {
 }
 
 /** A settings update. Undefined fields stay unchanged. */
-type SettingsSet = LimitsSet & {
+type SettingsUpdate = LimitsUpdate & {
   readonly alternative?: Settings['alternative'] | undefined
   readonly slowSeeding?: Settings['slowSeeding'] | undefined
 }
@@ -65,16 +65,16 @@ export const DEFAULT_ADD_OPTIONS: Omit<AddOptions, 'folder'> = {
 }
 
 export type SessionOptions = {
-  readonly shared: Shared
+  readonly context: SessionContext
   readonly dataDir: string
   /** Limits from the startup options. They apply until limits are set at runtime. */
   readonly limits: Pick<Settings, 'down' | 'up'>
 }
 
 export class Session {
-  readonly entries = new Map<string, Entry>()
+  readonly entries = new Map<string, TorrentHandle>()
   settings: Settings
-  private readonly shared: Shared
+  private readonly context: SessionContext
   private readonly settingsPath: string
   private activeLimits: ActiveLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
@@ -83,60 +83,60 @@ export class Session {
   /** Removals run one at a time, so that torrents with shared files see each other's outcome. */
   private removals: Promise<unknown> = Promise.resolve()
   /** The torrents that the current round of `scan` has not finished, last one first. */
-  private unscanned: Entry[] = []
+  private unscanned: TorrentHandle[] = []
   private scanTimer: NodeJS.Timeout | undefined
   private stopped = false
 
-  constructor({ shared, dataDir, limits }: SessionOptions) {
-    this.shared = shared
+  constructor({ context, dataDir, limits }: SessionOptions) {
+    this.context = context
     this.settingsPath = join(dataDir, 'settings.json')
     this.settings = { ...NO_LIMITS, ...limits }
-    this.activeLimits = limitsNow(this.settings, new Date(shared.now()))
+    this.activeLimits = activeLimitsAt(this.settings, new Date(context.now()))
   }
 
   /** Loads the settings and all torrents. The torrents then start one at a time in the background. */
   async open(): Promise<void> {
-    const { log, keeping } = this.shared
+    const { log, recordStore } = this.context
     const saved = await readFileIfExists(this.settingsPath)
     if (saved !== null) this.settings = { ...this.settings, ...(JSON.parse(String(saved)) as Settings) }
     this.applyLimits()
-    const all = await keeping.all((path, why) => log.error({ path, why }, 'cannot load a torrent'))
-    for (const kept of all) {
-      const bytes = await keeping.torrent(kept.infoHash)
+    const all = await recordStore.all((path, reason) => log.error({ path, reason }, 'cannot load a torrent'))
+    for (const record of all) {
+      const bytes = await recordStore.torrent(record.infoHash)
       try {
         const contents = bytes === null ? null : readTorrent(bytes, STORED_LIMITS).file!.contents
-        const entry = new Entry(kept, contents, this.shared)
+        const entry = new TorrentHandle(record, contents, this.context)
         await entry.files?.load()
-        this.entries.set(kept.infoHash, entry)
+        this.entries.set(record.infoHash, entry)
       } catch (error) {
-        log.error({ torrent: kept.name, why: (error as Error).message }, 'cannot load a torrent')
+        log.error({ torrent: record.name, reason: (error as Error).message }, 'cannot load a torrent')
       }
     }
     this.timers.push(setInterval(() => this.applyLimits(), SCHEDULE_MS))
     this.timers.push(setInterval(() => void this.saveCounters(), SAVE_COUNTERS_MS))
     // `--adopted` is not repeated: the user may have put files there since.
-    const interrupted = [...this.entries.values()].filter(({ kept }) => kept.removing)
+    const interrupted = [...this.entries.values()].filter(({ record }) => record.removing)
     this.remove(interrupted, true).catch(({ message }: Error) => log.warn(message))
     this.scanTimer = setTimeout(() => void this.scan(), SCAN_MS)
     void this.startAll()
   }
 
   private async startAll(): Promise<void> {
-    for (const entry of this.entries.values()) await entry.settle()
+    for (const entry of this.entries.values()) await entry.reconcile()
   }
 
   private async scan(): Promise<void> {
     if (this.unscanned.length === 0) this.unscanned = [...this.entries.values()].reverse()
-    for (let left = SCAN_FILES; left > 0 && this.unscanned.length > 0; ) {
-      const checked = await this.unscanned.at(-1)!.scan(left)
-      if (checked < left) this.unscanned.pop()
-      left -= checked
+    for (let filesLeft = SCAN_FILES; filesLeft > 0 && this.unscanned.length > 0; ) {
+      const checked = await this.unscanned.at(-1)!.scan(filesLeft)
+      if (checked < filesLeft) this.unscanned.pop()
+      filesLeft -= checked
     }
     if (!this.stopped) this.scanTimer!.refresh()
   }
 
   private async saveCounters(): Promise<void> {
-    for (const entry of this.entries.values()) await entry.keepCounts()
+    for (const entry of this.entries.values()) await entry.saveCounters()
   }
 
   /**
@@ -149,52 +149,52 @@ export class Session {
     while (this.removing.has(infoHash)) await this.removing.get(infoHash)
     if (this.stopped) throw agentStoppingError()
     const [known, ...duplicates] = this.matching(found)
-    if (known !== undefined) return await this.addAgain(known, duplicates, found, options)
+    if (known !== undefined) return await this.mergeIntoExisting(known, duplicates, found, options)
     if (this.entries.size >= MAX_TORRENTS)
       throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
     const { folder, untilMetadata, sequential, whole, names = {}, origin = null } = options
     // A .torrent file already has the metadata, so `untilMetadata` means pausing immediately.
     const paused = options.paused || (untilMetadata && file !== null)
-    const kept: TorrentRecord = {
+    const record: TorrentRecord = {
       ...RECORD_DEFAULTS,
       ...{ infoHash, infoHashV2: infoHashV2?.toHex() ?? null, name: name || infoHash, link },
-      ...{ tiers, webSeeds, trackers: options.trackers, addedAt: this.shared.now() },
+      ...{ tiers, webSeeds, trackers: options.trackers, addedAt: this.context.now() },
       ...{ folder, paused, untilMetadata, sequential, whole, origin, names, labels: options.labels },
       overwrite: options.overwrite ?? false,
       hasLedger: true,
     }
-    const entry = new Entry(kept, file?.contents ?? null, this.shared)
+    const entry = new TorrentHandle(record, file?.contents ?? null, this.context)
     entry.hashedSinceMs = options.hashedSinceMs ?? null
     // Register before the first await, so that concurrent adds create only one entry.
     this.entries.set(infoHash, entry)
     try {
-      if (file !== null) await this.shared.keeping.saveTorrent(infoHash, file.bytes)
-      await this.shared.keeping.save(kept)
+      if (file !== null) await this.context.recordStore.saveTorrent(infoHash, file.bytes)
+      await this.context.recordStore.save(record)
     } catch (error) {
       this.entries.delete(infoHash)
       await entry.files?.release().catch(() => {})
       throw error
     }
-    void entry.settle()
+    void entry.reconcile()
     return { infoHash, name, known: false }
   }
 
   /** The entries for this torrent, those with metadata first. Either hash identifies a hybrid torrent. */
-  private matching({ infoHashV1, infoHashV2 }: TorrentSource): Entry[] {
+  private matching({ infoHashV1, infoHashV2 }: TorrentSource): TorrentHandle[] {
     const [v1, v2] = [infoHashV1?.toHex(), infoHashV2?.toHex()]
     const keys = [v1, v2?.slice(0, 2 * INFO_HASH_BYTES)]
-    const matches = ({ kept, contents }: Entry): boolean =>
-      keys.includes(kept.infoHash) ||
-      (v1 === undefined && kept.infoHashV2 === v2) ||
-      (v2 === undefined && kept.infoHashV2 !== null && contents?.infoHashV1?.toHex() === v1)
+    const matches = ({ record, contents }: TorrentHandle): boolean =>
+      keys.includes(record.infoHash) ||
+      (v1 === undefined && record.infoHashV2 === v2) ||
+      (v2 === undefined && record.infoHashV2 !== null && contents?.infoHashV1?.toHex() === v1)
     const all = [...this.entries.values()].filter(matches)
     return all.sort((a, b) => Number(a.contents === null) - Number(b.contents === null))
   }
 
   /** Gives an existing torrent what it lacks: metadata, trackers, web seeds and labels. */
-  private async addAgain(
-    entry: Entry,
-    duplicates: readonly Entry[],
+  private async mergeIntoExisting(
+    entry: TorrentHandle,
+    duplicates: readonly TorrentHandle[],
     found: TorrentSource,
     options: AddOptions,
   ): Promise<Added> {
@@ -204,7 +204,7 @@ export class Session {
     await this.remove(waiting, false)
     const metadataAdded =
       found.file !== null &&
-      (await entry.supply(found, found.file.contents.private, {
+      (await entry.supplyMetadata(found, found.file.contents.private, {
         ...((options.paused || options.untilMetadata) && { paused: true }),
         // Published files are seeded from where they are.
         ...(whole && { folder, whole, names, origin, files: {} }),
@@ -212,19 +212,19 @@ export class Session {
       }))
     // A private torrent accepts new trackers only from the user.
     const urls = entry.contents?.private === true ? RECORD_DEFAULTS : found
-    const more = withTrackers(entry.kept, options.trackers, urls.tiers)
+    const more = withTrackers(entry.record, options.trackers, urls.tiers)
     if (more !== null) await entry.change(more)
-    const webSeeds = withWebSeeds(entry.kept, found.webSeeds)
+    const webSeeds = withWebSeeds(entry.record, found.webSeeds)
     if (webSeeds !== null) await entry.change({ webSeeds })
     if (options.labels.length > 0) await this.label([entry], options.labels, [])
-    const { infoHash, name } = entry.kept
+    const { infoHash, name } = entry.record
     return { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
   }
 
   /**
    * Returns the entries for the info-hashes. Throws an `unknown` error for the first one that does not exist.
    */
-  find(infoHashes: readonly string[]): Entry[] {
+  find(infoHashes: readonly string[]): TorrentHandle[] {
     return infoHashes.map((infoHash) => {
       const entry = this.entries.get(infoHash)
       if (entry === undefined) throw new CommandError('unknown', `unknown torrent ${infoHash}`)
@@ -232,26 +232,26 @@ export class Session {
     })
   }
 
-  async label(entries: readonly Entry[], add: readonly string[], remove: readonly string[]): Promise<void> {
-    const all = entries.map(({ kept }) =>
-      [...new Set([...kept.labels, ...add])].filter((label) => !remove.includes(label)),
+  async label(entries: readonly TorrentHandle[], add: readonly string[], remove: readonly string[]): Promise<void> {
+    const all = entries.map(({ record }) =>
+      [...new Set([...record.labels, ...add])].filter((label) => !remove.includes(label)),
     )
     if (all.some(({ length }) => length > MAX_LABELS))
       throw new CommandError('busy', `a torrent can have at most ${MAX_LABELS} labels`)
     await Promise.all(entries.map((entry, i) => entry.change({ labels: all[i]! })))
   }
 
-  async pause(entries: readonly Entry[]): Promise<void> {
+  async pause(entries: readonly TorrentHandle[]): Promise<void> {
     await Promise.all(entries.map((entry) => entry.pause()))
   }
 
   /** Resumes torrents. Resolves once the change is saved, without waiting for them to start. */
-  async resume(entries: readonly Entry[]): Promise<void> {
+  async resume(entries: readonly TorrentHandle[]): Promise<void> {
     await Promise.all(
       entries.map((entry) => {
-        const kept = entry.change({ paused: false, untilMetadata: false })
-        void entry.settle()
-        return kept
+        const record = entry.change({ paused: false, untilMetadata: false })
+        void entry.reconcile()
+        return record
       }),
     )
   }
@@ -260,10 +260,10 @@ export class Session {
    * Removes torrents. With `data`, it deletes the files that the agent created, and with `adopted` their
    * other files too. Rejects if a file cannot be deleted; the torrents are removed even then.
    */
-  async remove(entries: readonly Entry[], data: boolean, adopted = false): Promise<Removed> {
+  async remove(entries: readonly TorrentHandle[], data: boolean, adopted = false): Promise<Removed> {
     if (data) for (const entry of entries) entry.requireOutsidePublishDir('delete the data of')
     const removals = [...new Set(entries)].map((entry) => {
-      const { infoHash } = entry.kept
+      const { infoHash } = entry.record
       this.entries.delete(infoHash)
       const removal = Promise.all([entry.end(), this.removals]).then(() => entry.remove(data, adopted))
       this.removals = removal.catch(() => {})
@@ -277,7 +277,7 @@ export class Session {
     return await summarize((await Promise.all(removals)).filter((deletion) => deletion !== null))
   }
 
-  async set(changed: SettingsSet): Promise<Settings> {
+  async updateSettings(changed: SettingsUpdate): Promise<Settings> {
     const { down, up, alternative, slowSeeding } = this.settings
     this.settings = {
       down: changed.down === undefined ? down : changed.down,
@@ -291,14 +291,14 @@ export class Session {
   }
 
   private applyLimits(): void {
-    this.activeLimits = limitsNow(this.settings, new Date(this.shared.now()))
-    this.shared.peers.limit(this.activeLimits)
+    this.activeLimits = activeLimitsAt(this.settings, new Date(this.context.now()))
+    this.context.peers.limit(this.activeLimits)
     for (const entry of this.entries.values())
-      entry.slowTo(slowLimit(this.settings.slowSeeding, entry.toRow()))
+      entry.setSlowSeedingLimit(slowSeedingLimit(this.settings.slowSeeding, entry.toRow()))
   }
 
   /** Returns the total transfer rates and the active limits for an `AgentRow`. */
-  sums(): Pick<
+  transferSummary(): Pick<
     AgentRow,
     'downBytesPerSecond' | 'upBytesPerSecond' | 'downLimit' | 'upLimit' | 'alternative'
   > {
@@ -307,10 +307,10 @@ export class Session {
       down += row.downBytesPerSecond
       up += row.upBytesPerSecond
     }
-    const { activeLimits: inForce } = this
+    const { activeLimits: limits } = this
     return {
       ...{ downBytesPerSecond: down, upBytesPerSecond: up },
-      ...{ downLimit: inForce.down, upLimit: inForce.up, alternative: inForce.alternative },
+      ...{ downLimit: limits.down, upLimit: limits.up, alternative: limits.alternative },
     }
   }
 
@@ -336,12 +336,12 @@ async function summarize(deletions: readonly Deletion[]): Promise<Removed> {
       'impossible',
       `the torrent was removed, but not all of its files: ${error.message}`,
     )
-  const kept = new Map<string, KeptFile>()
+  const record = new Map<string, KeptFile>()
   // A later torrent of the same command may have deleted a file that an earlier one kept.
   for (const file of deletions.flatMap((deletion) => deletion.kept))
-    if (file.reason !== 'shared' || (await exists(file.path))) kept.set(file.path, file)
+    if (file.reason !== 'shared' || (await exists(file.path))) record.set(file.path, file)
   return {
     deleted: deletions.reduce((sum, { deleted }) => sum + deleted, 0),
-    ...keptFiles([...kept.values()]),
+    ...keptFiles([...record.values()]),
   }
 }

@@ -11,8 +11,8 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
-import type { Link } from '../commands/connection.ts'
-import { newReach } from '../discovery/address-policy.ts'
+import type { AgentClient } from '../commands/connection.ts'
+import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { agent, folder, seeding, until } from '../whole.case.ts'
 import { findSource, peersOf, readTorrent } from './sources.ts'
 import { hash } from '../storage/hashing/hash.ts'
@@ -27,11 +27,11 @@ function torrent(name: string, top: Record<string, Encodable> = {}, isPrivate = 
   return { bytes, infoHash, magnet: `magnet:?xt=urn:btih:${infoHash}` }
 }
 
-const addFile = (link: Link, bytes: Uint8Array, start: 'now' | 'paused' = 'now') =>
-  link.ask({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() }, start })
-const addLink = (link: Link, magnet: string, start: 'now' | 'paused' = 'now') =>
-  link.ask({ command: 'add', source: { kind: 'magnet', magnet }, start })
-const rows = async (link: Link) => (await link.ask({ command: 'list' })).torrents
+const addFile = (link: AgentClient, bytes: Uint8Array, start: 'now' | 'paused' = 'now') =>
+  link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() }, start })
+const addLink = (link: AgentClient, magnet: string, start: 'now' | 'paused' = 'now') =>
+  link.request({ command: 'add', source: { kind: 'magnet', magnet }, start })
+const rows = async (link: AgentClient) => (await link.request({ command: 'list' })).torrents
 
 async function serve(t: TestContext, listener: RequestListener): Promise<string> {
   const server = createServer(listener).listen(0, '127.0.0.1')
@@ -42,8 +42,8 @@ async function serve(t: TestContext, listener: RequestListener): Promise<string>
 
 test('a .torrent file completes a waiting magnet link, with its private flag, trackers and web seeds', async (t) => {
   const origin = await serve(t, (_, response) => response.end(DATA))
-  const home = await folder(t)
-  const first = await agent(home, { trackers: [`${origin}/all`] })
+  const baseDir = await folder(t)
+  const first = await agent(baseDir, { trackers: [`${origin}/all`] })
   const top = { announce: `${origin}/own`, 'url-list': `${origin}/data` }
   const { bytes, infoHash, magnet } = torrent('film', top, true)
   await addLink(first.link, `${magnet}&tr=http://127.0.0.1:1/public`)
@@ -52,9 +52,9 @@ test('a .torrent file completes a waiting magnet link, with its private flag, tr
   assert.equal((await until(first.link, seeding)).private, true)
   await first.stop()
 
-  const { link } = await agent(home)
+  const { link } = await agent(baseDir)
   await until(link, seeding)
-  const { trackers } = await link.ask({ command: 'show', torrent: infoHash, parts: ['trackers'] })
+  const { trackers } = await link.request({ command: 'show', torrent: infoHash, parts: ['trackers'] })
   assert.deepEqual(
     trackers!.map(({ url }) => url),
     [origin],
@@ -90,19 +90,19 @@ test('a hybrid torrent is one torrent, whichever hash its magnet links name', as
       (await rows(link)).map((row) => row.name),
       [name],
     )
-    await link.ask({ command: 'remove', torrents: [infoHash] })
+    await link.request({ command: 'remove', torrents: [infoHash] })
   }
 })
 
 test('publishing the files of a waiting magnet link seeds them', async (t) => {
-  const home = await folder(t)
-  const { link } = await agent(home)
-  const path = join(home, 'files/film')
+  const baseDir = await folder(t)
+  const { link } = await agent(baseDir)
+  const path = join(baseDir, 'files/film')
   await writeFile(path, DATA)
-  const { infoHash, magnet } = await link.ask({ command: 'publish', path })
-  await link.ask({ command: 'remove', torrents: [infoHash] })
-  await link.ask({ command: 'add', source: { kind: 'magnet', magnet }, folder: join(home, 'files/other') })
-  await link.ask({ command: 'publish', path })
+  const { infoHash, magnet } = await link.request({ command: 'publish', path })
+  await link.request({ command: 'remove', torrents: [infoHash] })
+  await link.request({ command: 'add', source: { kind: 'magnet', magnet }, folder: join(baseDir, 'files/other') })
+  await link.request({ command: 'publish', path })
   assert.equal((await rows(link))[0]!.state, 'seeding')
 })
 
@@ -125,8 +125,8 @@ test('xs supplies the metadata; a forbidden address and a wrong file are reporte
   const { link } = await agent(await folder(t), { trackers: [origin] })
   await addLink(link, `${magnet}&xs=${forbidden}/a&xs=${origin}/b&xs=${origin}/a`)
   await until(link, ({ name }) => name === 'film')
-  const { log } = await link.ask({ command: 'show', torrent: infoHash, parts: ['log'] })
-  const errors = log!.filter(({ what }) => what === 'source').map(({ about }) => about)
+  const { log } = await link.request({ command: 'show', torrent: infoHash, parts: ['log'] })
+  const errors = log!.filter(({ kind }) => kind === 'source').map(({ detail }) => detail)
   assert.match(errors.join('\n'), /is a loopback address.*\n.*not the .torrent file of this link$/)
 })
 
@@ -144,7 +144,7 @@ test('at most 8 xs downloads run at once, and the others follow', async (t) => {
   for (const { magnet, infoHash } of torrents) await addLink(link, `${magnet}&xs=${origin}/${infoHash}`)
   await full.promise
   // A request that had been sent by now would arrive before this one.
-  await assert.rejects(link.ask({ command: 'add', source: { kind: 'url', url: origin } }))
+  await assert.rejects(link.request({ command: 'add', source: { kind: 'url', url: origin } }))
   assert.equal(requests, 8)
   released.resolve()
   await until(link, ({ name }) => name === 'film11')
@@ -155,7 +155,7 @@ test('a torrent without any bytes gives its metadata to a magnet link', async (t
   const info = { name: 'empty', length: 0, 'piece length': 16_384, pieces: '' }
   const { infoHash } = await addFile(seed.link, encode({ info }))
   await until(seed.link, seeding)
-  const { listenPort } = (await seed.link.ask({ command: 'list' })).agent
+  const { listenPort } = (await seed.link.request({ command: 'list' })).agent
   await addLink(other.link, `magnet:?xt=urn:btih:${infoHash}&x.pe=127.0.0.1:${listenPort}`)
   assert.equal((await until(other.link, seeding)).name, 'empty')
 })
@@ -167,7 +167,7 @@ test('a URL can redirect to a magnet link', async (t) => {
     const location = url === '/get' ? '/next' : `${magnet}&dn=film&x.pe=127.0.0.1:1&x.pe=224.0.0.1:1`
     response.writeHead(302, { location }).end()
   })
-  const found = await findSource({ kind: 'url', url: `${origin}/get` }, (url) => newReach([url]), 'Skep/1')
+  const found = await findSource({ kind: 'url', url: `${origin}/get` }, (url) => newAddressPolicy([url]), 'Skep/1')
   assert.deepEqual([found.infoHashV1!.toHex(), found.name], [infoHash, 'film'])
   assert.deepEqual(peersOf(found.link), [{ address: '127.0.0.1', port: 1 }])
 })
@@ -177,7 +177,7 @@ test('a server that switches protocols fails the request', async (t) => {
     socket.end('HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: h2c\r\n\r\n'),
   )
   await assert.rejects(
-    findSource({ kind: 'url', url }, () => newReach([url]), 'test'),
+    findSource({ kind: 'url', url }, () => newAddressPolicy([url]), 'test'),
     /switches to another protocol/,
   )
 })

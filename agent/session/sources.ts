@@ -10,8 +10,8 @@ import type { Command } from '@skep/wire/agent/control.ts'
 import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { CommandError } from '../api/auth/command-error.ts'
-import { fetchWithin } from '../discovery/fetch.ts'
-import { mayReferTo, type Reach } from '../discovery/address-policy.ts'
+import { fetchWithLimits } from '../discovery/fetch.ts'
+import { mayReferTo, type AddressPolicy } from '../discovery/address-policy.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
@@ -54,7 +54,7 @@ type Source = Extract<Command, { command: 'add' }>['source']
  */
 export async function findSource(
   source: Source,
-  reach: (url: string) => Reach,
+  addressPolicy: (url: string) => AddressPolicy,
   userAgent: string,
 ): Promise<TorrentSource> {
   switch (source.kind) {
@@ -63,11 +63,11 @@ export async function findSource(
     case 'torrent':
       return readTorrent(Uint8Array.fromBase64(source.torrent))
     case 'url':
-      return await fetchSource(source.url, { reach: reach(source.url), userAgent })
+      return await fetchSource(source.url, { addressPolicy: addressPolicy(source.url), userAgent })
   }
 }
 
-type FetchOptions = { readonly reach: Reach; readonly userAgent: string; readonly signal?: AbortSignal }
+type FetchOptions = { readonly addressPolicy: AddressPolicy; readonly userAgent: string; readonly signal?: AbortSignal }
 
 /**
  * Downloads a .torrent file, or follows a redirect to a magnet link. Rejects if the download fails or the
@@ -75,18 +75,18 @@ type FetchOptions = { readonly reach: Reach; readonly userAgent: string; readonl
  */
 async function fetchSource(url: string, { userAgent, ...options }: FetchOptions): Promise<TorrentSource> {
   const headers = { 'user-agent': userAgent }
-  const got = await fetchWithin(url, {
+  const response = await fetchWithLimits(url, {
     ...options,
     headers,
-    bytesMost: METAINFO_LIMITS.bytes,
+    maxBytes: METAINFO_LIMITS.bytes,
     timeoutMs: FETCH_MS,
   })
-  if (!got.ok && got.magnet !== undefined)
-    return readLink(withAllowedPeers(got.magnet.link, got.magnet.address))
-  if (!got.ok) throw new CommandError('impossible', `cannot download the .torrent file: ${got.reason}`)
-  if (got.status !== 200)
-    throw new CommandError('impossible', `cannot download the .torrent file: HTTP status ${got.status}`)
-  return readTorrent(got.bytes)
+  if (!response.ok && response.magnet !== undefined)
+    return readLink(withAllowedPeers(response.magnet.link, response.magnet.address))
+  if (!response.ok) throw new CommandError('impossible', `cannot download the .torrent file: ${response.reason}`)
+  if (response.status !== 200)
+    throw new CommandError('impossible', `cannot download the .torrent file: HTTP status ${response.status}`)
+  return readTorrent(response.bytes)
 }
 
 /** Removes the `x.pe` peers that `server` may not name: the user has not seen a link from a redirect. */
@@ -111,8 +111,8 @@ export async function fetchExactSource(
   const { signal } = options
   const { exactSources, infoHashV1, infoHashV2 } = read.magnet
   const urls = exactSources.filter((url) => /^https?:/i.test(url)).slice(0, MAX_EXACT_SOURCES)
-  const equals = (wanted: Uint8Array | null, got: Uint8Array | null): boolean =>
-    wanted === null || wanted.toHex() === got?.toHex()
+  const equals = (wanted: Uint8Array | null, response: Uint8Array | null): boolean =>
+    wanted === null || wanted.toHex() === response?.toHex()
   for (let waitMs = MIN_RETRY_MS; urls.length > 0; waitMs = Math.min(2 * waitMs, MAX_RETRY_MS)) {
     for (const url of urls) {
       const found = await limit(async () => (signal.aborted ? null : await fetchSource(url, options))).catch(

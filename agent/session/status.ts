@@ -20,7 +20,7 @@ import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { Peer } from '../torrent/state/peer.ts'
 import { priorityOfPieces } from '../torrent/state/priorities.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
-import { shownFiles, wantedBytes, wantedFiles } from './state/priorities.ts'
+import { visibleFiles, wantedBytes, wantedFiles } from './state/priorities.ts'
 
 /** Maximum number of partial pieces listed in a piece map. */
 const MAX_PARTIAL_PIECES = 1000
@@ -64,14 +64,14 @@ export const countsOf = (
 })
 
 export type TorrentRowInput = {
-  readonly kept: TorrentRecord
+  readonly record: TorrentRecord
   readonly contents: Contents | null
   readonly run: TorrentRun | null
   /** Bitfield of the verified pieces when the torrent last ran, or null if it has never run. */
-  readonly rested: Uint8Array | null
+  readonly stoppedHave: Uint8Array | null
   readonly state: TorrentState
   /** Progress from 0 to 1 while the state is `checking`. */
-  readonly checked: number
+  readonly checkProgress: number
   readonly failure: string | null
   readonly slowed: boolean
   readonly swarm: readonly TrackerView[]
@@ -81,46 +81,46 @@ export type TorrentRowInput = {
   readonly uploadedBytes: number
 }
 
-export function torrentRow(facts: TorrentRowInput): TorrentRow {
-  const { kept, contents, run, state, checked, failure, swarm, downloadedBytes, uploadedBytes } = facts
+export function torrentRow(input: TorrentRowInput): TorrentRow {
+  const { record, contents, run, state, checkProgress, failure, swarm, downloadedBytes, uploadedBytes } = input
   let [down, up] = [0, 0]
   for (const { downRate, upRate } of run?.torrent.peers.values() ?? []) {
     down += downRate
     up += upRate
   }
-  const sizeBytes = contents === null ? 0 : wantedBytes(contents, kept.files)
-  const left = contents === null ? 0 : Math.min(sizeBytes, missingBytes(contents, facts))
-  const known = run !== null || facts.rested !== null
-  const here = !known ? Number(kept.completedAt !== null) : sizeBytes === 0 ? 1 : 1 - left / sizeBytes
+  const sizeBytes = contents === null ? 0 : wantedBytes(contents, record.files)
+  const bytesLeft = contents === null ? 0 : Math.min(sizeBytes, missingBytes(contents, input))
+  const known = run !== null || input.stoppedHave !== null
+  const progress = !known ? Number(record.completedAt !== null) : sizeBytes === 0 ? 1 : 1 - bytesLeft / sizeBytes
   const working = swarm.filter((tracker) => tracker.state === 'working')
   return {
-    name: displayName(kept.name),
-    ...{ infoHash: kept.infoHash, state, sizeBytes, downloadedBytes, uploadedBytes },
-    problem: failure ?? run?.torrent.diskFault ?? null,
-    progress: state === 'checking' ? checked : here,
+    name: displayName(record.name),
+    ...{ infoHash: record.infoHash, state, sizeBytes, downloadedBytes, uploadedBytes },
+    problem: failure ?? run?.torrent.diskError ?? null,
+    progress: state === 'checking' ? checkProgress : progress,
     downBytesPerSecond: Math.round(down),
     upBytesPerSecond: Math.round(up),
-    peers: facts.peers,
+    peers: input.peers,
     seeders: working.length === 0 ? null : Math.max(...working.map(({ seeders }) => seeders)),
     leechers: working.length === 0 ? null : Math.max(...working.map(({ leechers }) => leechers)),
-    secondsLeft: state === 'downloading' && down > 0 ? Math.ceil(left / down) : null,
-    ...{ addedAt: kept.addedAt, completedAt: kept.completedAt },
-    ...{ private: contents?.private ?? false, sequential: kept.sequential },
-    ...{ slowed: facts.slowed, labels: kept.labels },
-    ...{ downLimit: kept.downLimit, upLimit: kept.upLimit, folder: kept.folder },
+    secondsLeft: state === 'downloading' && down > 0 ? Math.ceil(bytesLeft / down) : null,
+    ...{ addedAt: record.addedAt, completedAt: record.completedAt },
+    ...{ private: contents?.private ?? false, sequential: record.sequential },
+    ...{ slowed: input.slowed, labels: record.labels },
+    ...{ downLimit: record.downLimit, upLimit: record.upLimit, folder: record.folder },
   }
 }
 
 /** The bytes of the pieces that are wanted and missing. */
-function missingBytes(contents: Contents, { run, rested, kept }: TorrentRowInput): number {
+function missingBytes(contents: Contents, { run, stoppedHave, record }: TorrentRowInput): number {
   const last = contents.piecesCount - 1
   if (run !== null) {
     const { complete, picker } = run.torrent
-    return complete ? 0 : bytesOfPieces(contents, picker.missing, picker.wants(last))
+    return complete ? 0 : bytesOfPieces(contents, picker.missingCount, picker.wants(last))
   }
-  if (rested === null) return 0
-  const wanted = priorityOfPieces(contents, wantedFiles(contents, kept.files))
-  const isMissing = (piece: number): boolean => wanted?.[piece] !== 0 && !hasPiece(rested, piece)
+  if (stoppedHave === null) return 0
+  const wanted = priorityOfPieces(contents, wantedFiles(contents, record.files))
+  const isMissing = (piece: number): boolean => wanted?.[piece] !== 0 && !hasPiece(stoppedHave, piece)
   let count = 0
   for (let piece = 0; piece <= last; piece++) if (isMissing(piece)) count++
   return bytesOfPieces(contents, count, count > 0 && isMissing(last))
@@ -130,19 +130,19 @@ function missingBytes(contents: Contents, { run, rested, kept }: TorrentRowInput
 export const fileRows = (
   contents: Contents,
   have: Uint8Array | null,
-  kept: TorrentRecord,
+  record: TorrentRecord,
   savedPath: (file: number) => string | undefined,
 ): FileRow[] =>
-  shownFiles(contents).map((at, file) => {
+  visibleFiles(contents).map((at, file) => {
     const { path, lengthBytes, offsetBytes } = contents.files[at]!
-    const here = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
+    const progress = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
     const savedAs = savedPath(at)
-    const spelled = (contents.folder ? `${contents.name}/` : '') + path.join('/')
+    const originalPath = (contents.folder ? `${contents.name}/` : '') + path.join('/')
     return {
       ...{ file, path: path.join('/'), sizeBytes: lengthBytes },
-      progress: lengthBytes === 0 ? 1 : here / lengthBytes,
-      priority: kept.files[at] ?? 'normal',
-      ...(savedAs !== undefined && savedAs !== spelled && { savedAs }),
+      progress: lengthBytes === 0 ? 1 : progress / lengthBytes,
+      priority: record.files[at] ?? 'normal',
+      ...(savedAs !== undefined && savedAs !== originalPath && { savedAs }),
     }
   })
 
@@ -163,47 +163,47 @@ export const reuseUnchangedRows = (before: readonly FileRow[], now: readonly Fil
       : row
   })
 
-export const peerRows = ({ torrent, connections }: TorrentRun, kept: TorrentRecord): PeerRow[] =>
-  [...torrent.peers.values()].map((peer) => peerRow(peer, connections.get(peer.number), torrent, kept))
+export const peerRows = ({ torrent, connections }: TorrentRun, record: TorrentRecord): PeerRow[] =>
+  [...torrent.peers.values()].map((peer) => peerRow(peer, connections.get(peer.number), torrent, record))
 
 /**
  * Returns why a peer is unchoked, or null if it is not being served. Mirrors the logic of agent/torrent/choker.ts.
  */
-function servedFor(peer: Peer, { peers, settings, optimistic }: Torrent): PeerRow['servedFor'] {
-  if (!peer.interested || peer.choked) return null
+function unchokeReason(peer: Peer, { peers, settings, optimistic }: Torrent): PeerRow['unchokeReason'] {
+  if (!peer.peerInterested || peer.amChoking) return null
   if (peer.rank === 'pinned' || peer.rank === 'boosted') return peer.rank
-  let wanting = 0
-  for (const { interested, rank } of peers.values()) if (interested && rank !== 'pinned') wanting++
-  if (wanting <= settings.uploadSlots) return 'room'
-  return peer.number === optimistic ? 'turn' : 'merit'
+  let interestedCount = 0
+  for (const { peerInterested, rank } of peers.values()) if (peerInterested && rank !== 'pinned') interestedCount++
+  if (interestedCount <= settings.uploadSlots) return 'free-slot'
+  return peer.number === optimistic ? 'optimistic' : 'rate'
 }
 
 function peerRow(
   peer: Peer,
   connection: PeerConnection | undefined,
   torrent: Torrent,
-  kept: TorrentRecord,
+  record: TorrentRecord,
 ): PeerRow {
-  const endpoint = connection?.messenger ?? peer
+  const endpoint = connection?.transport ?? peer
   const name = `${endpoint.address.includes(':') ? `[${endpoint.address}]` : endpoint.address}:${endpoint.port}`
   return {
     peer: name,
-    name: connection?.said?.name || null,
-    client: connection?.said?.client || clientOf(peer.peerId),
+    name: connection?.extendedHandshake?.name || null,
+    client: connection?.extendedHandshake?.client || clientOf(peer.peerId),
     source: peer.incoming ? 'incoming' : 'dialled',
     incoming: peer.incoming,
-    encrypted: connection?.messenger.encrypted ?? false,
-    progress: peer.bits === null ? 1 : peer.pieces / torrent.contents.piecesCount,
+    encrypted: connection?.transport.encrypted ?? false,
+    progress: peer.bitfield === null ? 1 : peer.pieces / torrent.contents.piecesCount,
     downBytesPerSecond: Math.round(peer.downRate),
     upBytesPerSecond: Math.round(peer.upRate),
     downloadedBytes: peer.downBytes,
     uploadedBytes: peer.upBytes,
-    downloading: peer.interesting && !peer.choking,
-    uploading: peer.interested && !peer.choked,
-    servedFor: servedFor(peer, torrent),
-    priority: kept.peers[endpoint.address]?.priority ?? 'normal',
-    downLimit: kept.peers[endpoint.address]?.down ?? null,
-    upLimit: kept.peers[endpoint.address]?.up ?? null,
+    downloading: peer.amInterested && !peer.peerChoking,
+    uploading: peer.peerInterested && !peer.amChoking,
+    unchokeReason: unchokeReason(peer, torrent),
+    priority: record.peers[endpoint.address]?.priority ?? 'normal',
+    downLimit: record.peers[endpoint.address]?.down ?? null,
+    upLimit: record.peers[endpoint.address]?.up ?? null,
   }
 }
 
@@ -220,26 +220,26 @@ function clientOf(peerId: string): string {
 export function pieceMap(
   { piecesCount, pieceLengthBytes }: Contents,
   run: TorrentRun | null,
-  rested: Uint8Array | null,
+  stoppedHave: Uint8Array | null,
 ): { readonly pieces?: PieceMap } {
-  const have = run?.torrent.have ?? rested
+  const have = run?.torrent.have ?? stoppedHave
   if (have === null) return {}
   const counts = new Uint8Array(piecesCount)
-  const begun = run === null ? [] : countPeers(run.torrent, counts)
+  const partial = run === null ? [] : countPeers(run.torrent, counts)
   const [count, lengthBytes] = [piecesCount, pieceLengthBytes]
-  return { pieces: { count, lengthBytes, begun, have: have.toBase64(), peers: counts.toBase64() } }
+  return { pieces: { count, lengthBytes, partial, have: have.toBase64(), peers: counts.toBase64() } }
 }
 
 /** Writes the availability of each piece to `counts` and returns the partial pieces. */
 function countPeers({ peers, picker, inFlight }: Torrent, counts: Uint8Array): number[] {
-  const begun: number[] = []
+  const partial: number[] = []
   let seeds = 0
-  for (const { bits } of peers.values()) if (bits === null) seeds++
+  for (const { bitfield } of peers.values()) if (bitfield === null) seeds++
   for (let piece = 0; piece < counts.length; piece++) {
     counts[piece] = Math.min(MAX_BYTE, seeds + picker.availabilityOf(piece))
-    if (begun.length < MAX_PARTIAL_PIECES && inFlight.of(piece) !== null) begun.push(piece)
+    if (partial.length < MAX_PARTIAL_PIECES && inFlight.get(piece) !== null) partial.push(piece)
   }
-  return begun
+  return partial
 }
 
 /** Maps internal tracker states to those of the control protocol. */
@@ -254,10 +254,10 @@ const STATES = {
 
 /** `nowMs` is Unix time in milliseconds. */
 export const trackerRows = (views: readonly TrackerView[], nowMs: number): TrackerRow[] =>
-  views.map(({ tracker, tier, state, message, answeredBy, seeders, leechers, nextMs }) => ({
+  views.map(({ tracker, tier, state, message, lastEndpoint, seeders, leechers, nextMs }) => ({
     ...{ url: tracker, tier, state: STATES[state], seeders, leechers },
     problem: message === '' ? null : message,
-    answeredBy: answeredBy === '' ? null : answeredBy,
+    lastEndpoint: lastEndpoint === '' ? null : lastEndpoint,
     // Round to seconds, so that clock jitter does not cause state updates.
     nextAt: nextMs === null ? null : Math.round((nowMs + nextMs) / 1000) * 1000,
   }))

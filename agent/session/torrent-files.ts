@@ -24,7 +24,7 @@ import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
 type Metadata = Contents & { readonly pieceLayers?: ReadonlyMap<string, Uint8Array> }
 
 /** The torrent as it is now. */
-export type Owner = { readonly kept: TorrentRecord; readonly contents: Metadata | null }
+export type Owner = { readonly record: TorrentRecord; readonly contents: Metadata | null }
 
 export type Operation = Pick<DataOptions, 'signal' | 'progress'>
 
@@ -35,19 +35,19 @@ export class TorrentFiles {
   private readonly stateFile: string
 
   /** `owner.contents` must not be null. */
-  constructor(owner: Owner, disk: Disk, keeping: TorrentRecordStore) {
-    const { infoHash } = owner.kept
+  constructor(owner: Owner, disk: Disk, recordStore: TorrentRecordStore) {
+    const { infoHash } = owner.record
     this.owner = owner
     this.disk = disk
-    this.stateFile = keeping.statePath(infoHash)
-    this.ledger = new Ledger(owner.contents!, keeping.ledgerPath(infoHash))
+    this.stateFile = recordStore.statePath(infoHash)
+    this.ledger = new Ledger(owner.contents!, recordStore.ledgerPath(infoHash))
     disk.registry.ledgers.add(this.ledger)
   }
 
   /** Reads the stored ledger, or derives one from the state of an earlier version. */
   async load(): Promise<void> {
     const { ledger } = this
-    const { hasLedger, folder, from, whole } = this.owner.kept
+    const { hasLedger, folder, from, whole } = this.owner.record
     await ledger.load()
     if (ledger.placed) return
     if (!hasLedger) {
@@ -62,14 +62,14 @@ export class TorrentFiles {
 
   /** The options that open the torrent's storage with this ledger. */
   get storeOptions(): StoreOptions {
-    const { kept } = this.owner
+    const { record } = this.owner
     return {
       ledger: this.ledger,
       stateFile: this.stateFile,
-      history: kept,
+      history: record,
       names: this.names,
-      published: kept.whole,
-      isWanted: (file) => kept.files[file] !== 'skip',
+      published: record.whole,
+      isWanted: (file) => record.files[file] !== 'skip',
     }
   }
 
@@ -82,7 +82,7 @@ export class TorrentFiles {
   isDownloadingInto(path: string): boolean {
     const { ledger } = this
     const { contents, have } = ledger
-    const { completedAt, files: priorities } = this.owner.kept
+    const { completedAt, files: priorities } = this.owner.record
     const layout = new Layout(contents)
     return contents.files.some((_, file) => {
       if (!ledger.placed || !isWritable(ledger.files[file]!.role) || priorities[file] === 'skip') return false
@@ -98,7 +98,7 @@ export class TorrentFiles {
 
   /** Returns a file's path below the download directory, with `/` as separator, once it is known. */
   savedPath(file: number): string | undefined {
-    const path = this.ledger.placed ? this.ledger.files[file]!.path : this.owner.kept.names[file]
+    const path = this.ledger.placed ? this.ledger.files[file]!.path : this.owner.record.names[file]
     return path?.replaceAll(sep, '/')
   }
 
@@ -115,7 +115,7 @@ export class TorrentFiles {
     onPlanned: (path: string) => Promise<void>,
   ): Promise<KeptFile[]> {
     if (this.ledger.placed) return await renameTorrentFile(await this.data(operation), file, name)
-    const { folder } = this.owner.kept
+    const { folder } = this.owner.record
     await onPlanned(
       await renamedPath(folder, await defaultPaths(this.ledger.contents, folder, this.names), file, name),
     )
@@ -124,7 +124,7 @@ export class TorrentFiles {
 
   /** See `deleteFiles`. */
   async delete(adopted: boolean): Promise<Deletion> {
-    return await deleteFiles(await this.data({}), this.owner.kept.folder, { adopted, names: this.names })
+    return await deleteFiles(await this.data({}), this.owner.record.folder, { adopted, names: this.names })
   }
 
   /** Gives up all files for good. Only the parts file is deleted, since no other program can use it. */
@@ -135,7 +135,7 @@ export class TorrentFiles {
   }
 
   private get names(): Map<number, string> {
-    return new Map(Object.entries(this.owner.kept.names).map(([file, path]) => [Number(file), path]))
+    return new Map(Object.entries(this.owner.record.names).map(([file, path]) => [Number(file), path]))
   }
 
   private data(operation: Operation): Promise<TorrentData> {

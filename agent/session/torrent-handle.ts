@@ -15,12 +15,12 @@ import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { MediaFile } from '../api/agent.ts'
 import { CommandError } from '../api/auth/command-error.ts'
-import type { MagnetRun } from '../engine/metadata-loop.ts'
+import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { RunEvents, TorrentRun } from '../engine/torrent-loop.ts'
-import { DataUnavailable } from '../storage/guard/errors.ts'
+import { DataUnavailableError } from '../storage/guard/errors.ts'
 import type { Deletion } from '../storage/ownership/remove.ts'
 import type { Candidate, Source } from '../torrent/state/events.ts'
-import type { Shared } from './context.ts'
+import type { SessionContext } from './context.ts'
 import { agentStoppingError, metadataUnknownError, notRunningError } from './state/errors.ts'
 import { EventLog } from './state/event-log.ts'
 import {
@@ -35,9 +35,9 @@ import {
   applyPeerSettings,
   applySavedSettings,
   candidateOf,
-  type LimitsSet,
+  type LimitsUpdate,
   type PeerSettings,
-  shownFiles,
+  visibleFiles,
   wantedFiles,
   withFiles,
   withPeerSettings,
@@ -61,35 +61,35 @@ type Priorities = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'p
 /** Torrent metadata. A torrent from a magnet link initially has no piece layers. */
 type KnownMetadata = Contents & Partial<Pick<Metainfo, 'pieceLayers' | 'nodes'>>
 
-export class Entry {
-  kept: TorrentRecord
+export class TorrentHandle {
+  record: TorrentRecord
   /** The metadata, or null while only the info-hash is known. */
   contents: KnownMetadata | null
   /** Null until the metadata is known. */
   files: TorrentFiles | null
   /** Set by `publish` for the first start, which then need not hash the files again. */
   hashedSinceMs: number | null = null
-  private readonly shared: Shared
+  private readonly context: SessionContext
   private readonly eventLog: EventLog
   private run: TorrentRun | null = null
   /** The metadata download, which runs while only the info-hash is known. */
-  private magnet: MagnetRun | null = null
+  private magnet: MetadataDownload | null = null
   private discovery: PeerDiscovery | null = null
   /** Set while the files are being checked or moved. Aborting it cancels the operation. */
-  private opening: AbortController | null = null
+  private operation: AbortController | null = null
   /** Progress of that operation, from 0 to 1. */
-  private checked = 0
+  private checkProgress = 0
   /**
    * The missing or changed paths that caused `failure`. `failed` and `last` are their fingerprints at the
    * failure and at the last scan.
    */
-  private awaited: { readonly paths: readonly string[]; readonly failed: string; last?: string } | null = null
+  private blockingPaths: { readonly paths: readonly string[]; readonly failed: string; last?: string } | null = null
   /** Another program has changed a file of the running torrent. The next `scan` restarts the torrent. */
-  private stale = false
+  private filesChanged = false
   /** The error that stops the torrent, or null if there is none. */
   private failure: string | null = null
   /** Additional upload limit for slow seeding, in bytes per second. Null if slow seeding does not apply. */
-  private slowUp: number | null = null
+  private slowSeedingLimit: number | null = null
   private row: TorrentRow | null = null
   /** Number of verified pieces when `row` was built. */
   private rowPieces = -1
@@ -107,20 +107,20 @@ export class Entry {
   /** Tail of the queue that serializes lifecycle operations. */
   private queue: Promise<void> = Promise.resolve()
 
-  constructor(kept: TorrentRecord, contents: KnownMetadata | null, shared: Shared) {
-    this.kept = kept
+  constructor(record: TorrentRecord, contents: KnownMetadata | null, shared: SessionContext) {
+    this.record = record
     this.contents = contents
-    this.shared = shared
+    this.context = shared
     this.eventLog = new EventLog(shared.now)
     // `--overwrite` is not repeated after a restart: the user may have edited the files since.
-    this.recheck = kept.verifying ? { overwrite: false } : null
-    this.needsReopen = contents !== null && kept.from.length > 0
-    this.files = contents === null ? null : new TorrentFiles(this, shared.peers.disk, shared.keeping)
+    this.recheck = record.verifying ? { overwrite: false } : null
+    this.needsReopen = contents !== null && record.from.length > 0
+    this.files = contents === null ? null : new TorrentFiles(this, shared.peers.disk, shared.recordStore)
   }
 
   /** The 20-byte info-hashes used in handshakes. A hybrid torrent has two. */
   get infoHashes(): Uint8Array[] {
-    return this.contents === null ? hashesOf(this.kept) : swarmHashes(this.contents)
+    return this.contents === null ? hashesOf(this.record) : swarmHashes(this.contents)
   }
 
   /**
@@ -128,11 +128,11 @@ export class Entry {
    * still applies until the agent exits.
    */
   async change(changed: Partial<TorrentRecord>): Promise<void> {
-    this.kept = { ...this.kept, ...changed }
+    this.record = { ...this.record, ...changed }
     this.row = null
-    if (changed.trackers !== undefined) this.discovery?.tell(this.kept)
+    if (changed.trackers !== undefined) this.discovery?.updateTrackers(this.record)
     if (changed.webSeeds !== undefined) this.run?.webSeeds?.add(changed.webSeeds)
-    if (!this.removed) await this.shared.keeping.save(this.kept)
+    if (!this.removed) await this.context.recordStore.save(this.record)
   }
 
   /**
@@ -141,7 +141,7 @@ export class Entry {
    */
   private async saveInBackground(changed: Partial<TorrentRecord>): Promise<void> {
     await this.change(changed).catch(({ message }: Error) =>
-      this.shared.log.warn({ torrent: this.kept.name }, message),
+      this.context.log.warn({ torrent: this.record.name }, message),
     )
   }
 
@@ -149,8 +149,8 @@ export class Entry {
    * Starts or stops the torrent to match its persisted state. Never rejects; errors become the torrent's
    * state. After a stop, no more data is transferred, but trackers may still be contacted.
    */
-  settle(): Promise<void> {
-    if (this.ended) this.opening?.abort()
+  reconcile(): Promise<void> {
+    if (this.ended) this.operation?.abort()
     this.queue = this.queue.then(async () => {
       if (this.needsReopen && this.run !== null) await this.close(this.run)
       if (this.contents === null && this.shouldRun) this.fetchMetadata()
@@ -165,10 +165,10 @@ export class Entry {
   /** Resolves once the torrent has stopped and that is stored. It interrupts a check or a move. */
   async pause(): Promise<void> {
     const saved = this.change({ paused: true })
-    if (!this.needsReopen) this.opening?.abort()
-    if (this.awaited !== null) this.failure = null
-    this.awaited = null
-    await Promise.all([saved, this.settle()])
+    if (!this.needsReopen) this.operation?.abort()
+    if (this.blockingPaths !== null) this.failure = null
+    this.blockingPaths = null
+    await Promise.all([saved, this.reconcile()])
   }
 
   /**
@@ -178,10 +178,10 @@ export class Entry {
    */
   async verify(overwrite: boolean): Promise<void> {
     if (this.contents === null) throw metadataUnknownError()
-    if (overwrite && this.kept.whole)
+    if (overwrite && this.record.whole)
       throw new CommandError(
         'impossible',
-        `cannot overwrite the files of ${this.kept.name}: published files are read-only`,
+        `cannot overwrite the files of ${this.record.name}: published files are read-only`,
       )
     this.recheck = { overwrite }
     this.restart()
@@ -193,25 +193,25 @@ export class Entry {
    * Returns the number of checked files, which is less than `limit` when the torrent's last file was reached.
    */
   async scan(limit: number): Promise<number> {
-    const { run, awaited } = this
+    const { run, blockingPaths } = this
     if (run !== null) {
       const checked = await run.scan(limit)
-      if (this.stale && this.run === run) this.restart()
+      if (this.filesChanged && this.run === run) this.restart()
       return checked
     }
-    if (awaited === null) return 0
-    const fingerprint = await fingerprintOf(awaited.paths)
+    if (blockingPaths === null) return 0
+    const fingerprint = await fingerprintOf(blockingPaths.paths)
     // A file that is being restored must not be checked before it is whole.
-    const isStable = fingerprint === awaited.last
-    awaited.last = fingerprint
-    if (isStable && fingerprint !== awaited.failed && this.awaited === awaited) this.restart()
+    const isStable = fingerprint === blockingPaths.last
+    blockingPaths.last = fingerprint
+    if (isStable && fingerprint !== blockingPaths.failed && this.blockingPaths === blockingPaths) this.restart()
     return 0
   }
 
   private restart(): void {
     this.needsReopen = true
     this.row = null
-    void this.settle()
+    void this.reconcile()
   }
 
   /**
@@ -224,7 +224,7 @@ export class Entry {
       await this.change({ folder })
       return []
     }
-    if (folder === this.kept.folder && this.kept.from.length === 0 && this.opening === null) return []
+    if (folder === this.record.folder && this.record.from.length === 0 && this.operation === null) return []
     return await this.whileClosed((files, operation) => this.moveFiles(files, folder, operation))
   }
 
@@ -235,16 +235,16 @@ export class Entry {
   async rename(file: number, name: string): Promise<KeptFile[]> {
     this.requireOutsidePublishDir('rename a file of')
     if (this.contents === null) throw metadataUnknownError()
-    const at = shownFiles(this.contents)[file]
+    const at = visibleFiles(this.contents)[file]
     if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
     const onPlanned = (path: string): Promise<void> =>
-      this.change({ names: { ...this.kept.names, [at]: path } })
+      this.change({ names: { ...this.record.names, [at]: path } })
     return await this.whileClosed((files, operation) => files.rename(at, name, operation, onPlanned))
   }
 
   /** Throws a `forbidden` error for a torrent from --publish-dir, whose files the agent never changes. */
   requireOutsidePublishDir(operation: string): void {
-    const { origin, name } = this.kept
+    const { origin, name } = this.record
     if (origin === null) return
     throw new CommandError(
       'forbidden',
@@ -254,11 +254,11 @@ export class Entry {
 
   /** The new folder is stored before the first file moves, so that the next start finishes the move. */
   private async moveFiles(files: TorrentFiles, folder: string, operation: Operation): Promise<KeptFile[]> {
-    const from = [...new Set([...this.kept.from, this.kept.folder])]
-    const kept = await files.move(folder, operation, () => this.change({ folder, from }))
+    const from = [...new Set([...this.record.from, this.record.folder])]
+    const record = await files.move(folder, operation, () => this.change({ folder, from }))
     await this.change({ from: [] })
-    this.eventLog.note('moved', folder)
-    return kept
+    this.eventLog.add('moved', folder)
+    return record
   }
 
   /** Closes the torrent, runs `work` on its files, and starts the torrent again unless it is paused. */
@@ -276,55 +276,55 @@ export class Entry {
           : (error as Error).message
         throw error instanceof CommandError ? error : new CommandError('impossible', reason)
       } finally {
-        this.opening = null
+        this.operation = null
       }
     })
     this.queue = done.then(() => {}).catch(() => {})
     try {
       return await done
     } finally {
-      await this.settle()
+      await this.reconcile()
     }
   }
 
   /** Enters the state `checking`. The caller leaves it by clearing `opening`. */
   private beginOperation(): Required<Operation> {
-    this.opening = new AbortController()
-    this.checked = 0
+    this.operation = new AbortController()
+    this.checkProgress = 0
     this.failure = null
-    this.awaited = null
+    this.blockingPaths = null
     this.row = null
     return {
-      signal: this.opening.signal,
+      signal: this.operation.signal,
       progress: (count, all) => {
-        this.checked = count / all
+        this.checkProgress = count / all
       },
     }
   }
 
   private get shouldRun(): boolean {
-    return !this.ended && !this.kept.paused
+    return !this.ended && !this.record.paused
   }
 
   /** Starts to fetch the metadata from peers (BEP 9) and from the link's `xs` URL. */
   private fetchMetadata(): void {
     if (this.magnet !== null) return
-    const { infoHash, infoHashV2, link } = this.kept
+    const { infoHash, infoHashV2, link } = this.record
     const isV2 = infoHashV2?.startsWith(infoHash) === true
     this.failure = null
-    this.magnet = this.shared.peers.openMagnet({
+    this.magnet = this.context.peers.openMagnet({
       infoHashV1: isV2 ? null : Uint8Array.fromHex(infoHash),
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
-      on: {
-        learnt: (contents) => void this.onMetadata(contents),
-        failed: (reason) => this.fail(new Error(reason)),
+      events: {
+        onMetadata: (contents) => void this.onMetadata(contents),
+        onInvalid: (reason) => this.fail(new Error(reason)),
       },
     })
     this.startDiscovery(false)
-    this.magnet.found('manual', peersOf(link))
-    const { reach, userAgent, exactSourceLimit: limit } = this.shared
-    const options = { reach, userAgent, limit, signal: this.magnet.signal }
-    void fetchExactSource(link, options, (reason) => this.eventLog.note('source', reason)).then(
+    this.magnet.addCandidates('manual', peersOf(link))
+    const { addressPolicy, userAgent, exactSourceLimit: limit } = this.context
+    const options = { addressPolicy, userAgent, limit, signal: this.magnet.signal }
+    void fetchExactSource(link, options, (reason) => this.eventLog.add('source', reason)).then(
       (found) => found && this.onMetadata(found),
     )
   }
@@ -332,11 +332,11 @@ export class Entry {
   /** Peers have sent the metadata, or the link's `xs` URL has delivered the .torrent file. */
   private async onMetadata(source: Contents | TorrentSource): Promise<void> {
     try {
-      if ('file' in source) await this.supply(source, false)
-      else await this.setMetadata(source, torrentOf(source, this.kept.tiers), () => ({}))
+      if ('file' in source) await this.supplyMetadata(source, false)
+      else await this.setMetadata(source, torrentOf(source, this.record.tiers), () => ({}))
     } catch (error) {
       if (this.contents === null) this.fail(error as Error)
-      else this.shared.log.warn({ torrent: this.kept.name }, (error as Error).message)
+      else this.context.log.warn({ torrent: this.record.name }, (error as Error).message)
     }
   }
 
@@ -344,7 +344,7 @@ export class Entry {
    * Takes the metadata, trackers and web seeds of a magnet link from its .torrent file. Resolves with false
    * if the metadata is already known. Rejects if they cannot be saved.
    */
-  supply(
+  supplyMetadata(
     found: TorrentSource,
     replaceTrackers: boolean,
     changed: Partial<TorrentRecord> = {},
@@ -355,10 +355,10 @@ export class Entry {
       this.discovery?.stop()
       this.discovery = null
       if (contents.private && this.magnet !== null) {
-        this.shared.peers.closeMagnet(this.magnet)
+        this.context.peers.closeMagnet(this.magnet)
         this.magnet = null
       }
-      return { ...withFileUrls(this.kept, found, replaceTrackers), ...changed }
+      return { ...withFileUrls(this.record, found, replaceTrackers), ...changed }
     })
   }
 
@@ -374,13 +374,13 @@ export class Entry {
     if (this.contents !== null) return Promise.resolve(false)
     const done = this.queue.then(async () => {
       if (this.contents !== null || this.ended) return false
-      await this.shared.keeping.saveTorrent(this.kept.infoHash, torrent)
-      const { link, paused, untilMetadata } = this.kept
+      await this.context.recordStore.saveTorrent(this.record.infoHash, torrent)
+      const { link, paused, untilMetadata } = this.record
       this.contents = contents
-      this.files = new TorrentFiles(this, this.shared.peers.disk, this.shared.keeping)
+      this.files = new TorrentFiles(this, this.context.peers.disk, this.context.recordStore)
       this.failure = null
-      this.shared.log.info({ torrent: contents.name }, 'metadata received')
-      this.eventLog.note('learnt')
+      this.context.log.info({ torrent: contents.name }, 'metadata received')
+      this.eventLog.add('metadata')
       const saved = this.change({
         hasLedger: true,
         name: contents.name,
@@ -390,7 +390,7 @@ export class Entry {
         ...accepted(),
       })
       // Not awaited, because it is queued behind this operation.
-      void this.settle()
+      void this.reconcile()
       await saved
       return true
     })
@@ -403,23 +403,23 @@ export class Entry {
     this.contents = contents
     // The existing files can be checked now.
     if (!this.files!.ledger.placed) this.restart()
-    const { infoHash, tiers } = this.kept
+    const { infoHash, tiers } = this.record
     // If this fails, the layers are requested from peers again after a restart.
-    await this.shared.keeping.saveTorrent(infoHash, torrentOf(contents, tiers)).catch(() => {})
+    await this.context.recordStore.saveTorrent(infoHash, torrentOf(contents, tiers)).catch(() => {})
   }
 
   private async deactivate(): Promise<void> {
     this.discovery?.stop()
     this.discovery = null
-    if (this.magnet !== null) this.shared.peers.closeMagnet(this.magnet)
+    if (this.magnet !== null) this.context.peers.closeMagnet(this.magnet)
     this.magnet = null
     if (this.run !== null) await this.close(this.run)
     if (this.ended) return
-    this.eventLog.note('paused')
+    this.eventLog.add('paused')
     this.stoppedHave ??= (await this.files?.savedPieces()) ?? null
-    this.discovery = watchSwarm(this.shared, {
-      ...{ infoHashes: this.infoHashes, isPrivate: this.contents?.private ?? false, kept: this.kept },
-      changed: () => {
+    this.discovery = watchSwarm(this.context, {
+      ...{ infoHashes: this.infoHashes, isPrivate: this.contents?.private ?? false, record: this.record },
+      onTrackerChange: () => {
         this.row = null
       },
     })
@@ -431,92 +431,92 @@ export class Entry {
     const operation = this.beginOperation()
     this.recheck = null
     this.needsReopen = false
-    this.stale = false
+    this.filesChanged = false
     try {
-      if (this.kept.from.length > 0) await this.moveFiles(files, this.kept.folder, operation)
+      if (this.record.from.length > 0) await this.moveFiles(files, this.record.folder, operation)
       if (this.shouldRun || recheck !== null) await this.start(contents, operation, recheck)
     } catch (error) {
       if (!files.ledger.placed) files.ledger.files = []
       if (operation.signal.aborted) this.recheck ??= recheck
       else this.fail(error as Error)
-      if (error instanceof DataUnavailable)
-        this.awaited = { paths: error.paths, failed: await fingerprintOf(error.paths, error.states) }
+      if (error instanceof DataUnavailableError)
+        this.blockingPaths = { paths: error.paths, failed: await fingerprintOf(error.paths, error.states) }
     }
-    if (this.kept.verifying && this.recheck === null) await this.saveInBackground({ verifying: false })
-    if (magnet !== null) this.shared.peers.closeMagnet(magnet)
+    if (this.record.verifying && this.recheck === null) await this.saveInBackground({ verifying: false })
+    if (magnet !== null) this.context.peers.closeMagnet(magnet)
     this.magnet = null
-    this.opening = null
+    this.operation = null
   }
 
   private runEvents(contents: KnownMetadata): RunEvents {
     return {
-      complete: () => void this.completed(),
-      downloaded: () => {
-        if (this.kept.completedEvent === 'waiting') void this.saveInBackground({ completedEvent: 'due' })
+      onComplete: () => void this.completed(),
+      onAllDownloaded: () => {
+        if (this.record.completedEvent === 'waiting') void this.saveInBackground({ completedEvent: 'due' })
       },
-      note: this.eventLog.note,
-      changed: () => {
-        this.stale = true
+      logEvent: this.eventLog.add,
+      onFileChanged: () => {
+        this.filesChanged = true
       },
-      layers: (pieceLayers) => void this.onPieceLayers({ ...contents, pieceLayers }),
+      onPieceLayers: (pieceLayers) => void this.onPieceLayers({ ...contents, pieceLayers }),
     }
   }
 
   private onConflict(from: string, to: string): void {
     const message = `${from} is taken by other data and was left as it is; the torrent uses ${to}`
-    this.eventLog.note('conflict', message)
-    this.shared.log.warn({ torrent: this.kept.name }, message)
+    this.eventLog.add('conflict', message)
+    this.context.log.warn({ torrent: this.record.name }, message)
   }
 
   private async start(
     contents: KnownMetadata,
     operation: Operation,
-    recheck: Entry['recheck'],
+    recheck: TorrentHandle['recheck'],
   ): Promise<void> {
-    const { infoHashes, magnet, hashedSinceMs, shared } = this
-    const priorities = this.kept.files
+    const { infoHashes, magnet, hashedSinceMs, context } = this
+    const priorities = this.record.files
     this.hashedSinceMs = null
-    this.run = await shared.peers.open({
+    this.run = await context.peers.open({
       ...this.files!.storeOptions,
       ...operation,
       infoHashes,
       contents,
       magnet,
       hashedSinceMs,
-      folder: this.kept.folder,
+      folder: this.record.folder,
       recheck: recheck !== null,
-      overwrite: this.kept.overwrite || recheck?.overwrite === true,
-      wanted: wantedFiles(contents, this.kept.files),
+      overwrite: this.record.overwrite || recheck?.overwrite === true,
+      filePriorities: wantedFiles(contents, this.record.files),
       pieceLayers: contents.pieceLayers,
-      webSeeds: { urls: this.kept.webSeeds, reach: shared.reach, userAgent: shared.userAgent },
-      on: this.runEvents(contents),
+      webSeeds: { urls: this.record.webSeeds, addressPolicy: context.addressPolicy, userAgent: context.userAgent },
+      events: this.runEvents(contents),
       onConflict: (from, to) => this.onConflict(from, to),
     })
     // A `prioritize` command may have arrived while the files were being checked.
-    if (this.kept.files !== priorities) await this.run.want(wantedFiles(contents, this.kept.files))
+    if (this.record.files !== priorities) await this.run.setFilePriorities(wantedFiles(contents, this.record.files))
     // The permission covers the files that were there at the first start, and no later ones.
-    if (this.kept.overwrite && this.files!.ledger.placed) await this.saveInBackground({ overwrite: false })
-    if (this.shouldRun) this.eventLog.note('started')
-    this.limitRun()
-    applySavedSettings(this.run, this.kept)
-    const found = this.run.complete && this.run.torrent.seeding && this.kept.completedAt === null
+    if (this.record.overwrite && this.files!.ledger.placed) await this.saveInBackground({ overwrite: false })
+    if (this.shouldRun) this.eventLog.add('started')
+    this.applyLimits()
+    applySavedSettings(this.run, this.record)
+    const found = this.run.onComplete && this.run.torrent.seeding && this.record.completedAt === null
     if (this.shouldRun) this.startDiscovery(contents.private)
-    if (this.shouldRun) addDhtNodes(this.shared, contents)
-    this.run.found('manual', peersOf(this.kept.link))
-    this.run.found('resume', this.kept.met)
+    if (this.shouldRun) addDhtNodes(this.context, contents)
+    this.run.addCandidates('manual', peersOf(this.record.link))
+    this.run.addCandidates('resume', this.record.onHandshake)
     // Announce `completed` only for data that was downloaded, not for files that already existed.
-    if (this.run.torrent.seeding && this.kept.completedEvent === 'waiting')
+    if (this.run.torrent.seeding && this.record.completedEvent === 'waiting')
       await this.saveInBackground({
         completedEvent: 'done',
-        ...(found && { completedAt: this.shared.now() }),
+        ...(found && { completedAt: this.context.now() }),
       })
-    else if (found) await this.saveInBackground({ completedAt: this.shared.now() })
+    else if (found) await this.saveInBackground({ completedAt: this.context.now() })
   }
 
   private fail({ message }: Error): void {
     this.failure = message
-    this.eventLog.note('failed', message)
-    this.shared.log.warn({ torrent: this.kept.name, why: this.failure }, 'torrent failed')
+    this.eventLog.add('failed', message)
+    this.context.log.warn({ torrent: this.record.name, reason: this.failure }, 'torrent failed')
   }
 
   private async close(run: TorrentRun): Promise<void> {
@@ -525,24 +525,24 @@ export class Entry {
     this.run = null
     // Update progress and counters before closing, so that they never appear to decrease.
     this.stoppedHave = run.torrent.have
-    const noted = this.saveInBackground({ ...countsOf(this.kept, run), met: peersToRemember(run) })
-    await this.shared.peers.close(run)
-    await noted
+    const saved = this.saveInBackground({ ...countsOf(this.record, run), onHandshake: peersToRemember(run) })
+    await this.context.peers.close(run)
+    await saved
   }
 
   /** Saves the transfer counters, so that a crash loses little of them. */
-  async keepCounts(): Promise<void> {
+  async saveCounters(): Promise<void> {
     const { run } = this
     if (run === null || run.torrent.downBytes + run.torrent.upBytes === this.countedBytes) return
     this.countedBytes = run.torrent.downBytes + run.torrent.upBytes
-    const counted = { ...countsOf(this.kept, run), met: peersToRemember(run) }
-    await this.shared.keeping.save({ ...this.kept, ...counted }).catch(() => {})
+    const counted = { ...countsOf(this.record, run), onHandshake: peersToRemember(run) }
+    await this.context.recordStore.save({ ...this.record, ...counted }).catch(() => {})
   }
 
   /** Stops the torrent permanently. */
   async end(): Promise<void> {
     this.ended = true
-    await this.settle()
+    await this.reconcile()
   }
 
   /**
@@ -556,31 +556,31 @@ export class Entry {
     const failed = (error: Error): Deletion => ({ deleted: 0, kept: [], error })
     const deletion = data ? await this.files?.delete(adopted).catch(failed) : null
     await this.files?.release()
-    await this.shared.keeping.forget(this.kept.infoHash)
+    await this.context.recordStore.forget(this.record.infoHash)
     return deletion ?? null
   }
 
-  async limit({ down = this.kept.downLimit, up = this.kept.upLimit }: LimitsSet): Promise<void> {
-    const kept = this.change({ downLimit: down, upLimit: up })
-    this.limitRun()
-    await kept
+  async limit({ down = this.record.downLimit, up = this.record.upLimit }: LimitsUpdate): Promise<void> {
+    const record = this.change({ downLimit: down, upLimit: up })
+    this.applyLimits()
+    await record
   }
 
   /** Sets the slow seeding limit in bytes per second. With null, only the torrent's own limit applies. */
-  slowTo(up: number | null): void {
-    if (up === this.slowUp) return
-    this.slowUp = up
+  setSlowSeedingLimit(up: number | null): void {
+    if (up === this.slowSeedingLimit) return
+    this.slowSeedingLimit = up
     this.row = null
-    this.limitRun()
+    this.applyLimits()
   }
 
-  private limitRun(): void {
-    const { downLimit: down, upLimit } = this.kept
-    const up = this.slowUp === null ? upLimit : Math.min(upLimit ?? this.slowUp, this.slowUp)
+  private applyLimits(): void {
+    const { downLimit: down, upLimit } = this.record
+    const up = this.slowSeedingLimit === null ? upLimit : Math.min(upLimit ?? this.slowSeedingLimit, this.slowSeedingLimit)
     this.run?.limit({ down, up })
   }
 
-  async limitPeer(peer: Candidate, { down, up }: LimitsSet): Promise<void> {
+  async limitPeer(peer: Candidate, { down, up }: LimitsUpdate): Promise<void> {
     await this.updatePeerSettings(peer, {
       ...(down !== undefined && { down }),
       ...(up !== undefined && { up }),
@@ -592,23 +592,23 @@ export class Entry {
     const { contents, run } = this
     if (files.length > 0) {
       if (contents === null) throw metadataUnknownError()
-      const updated = withFiles(contents, this.kept.files, files)
+      const updated = withFiles(contents, this.record.files, files)
       await this.change({ files: updated })
       // The missing files may be skipped now.
-      if (this.awaited !== null) this.restart()
-      await run?.want(wantedFiles(contents, updated)).catch((error: Error) => {
+      if (this.blockingPaths !== null) this.restart()
+      await run?.setFilePriorities(wantedFiles(contents, updated)).catch((error: Error) => {
         throw new CommandError('impossible', error.message)
       })
     }
     if (sequential !== undefined) {
-      run?.hear({ kind: 'sequential', on: sequential })
+      run?.handleEvent({ kind: 'sequential', events: sequential })
       await this.change({ sequential })
     }
     for (const { peer, priority } of peers) await this.updatePeerSettings(candidateOf(peer), { priority })
   }
 
   private async updatePeerSettings(peer: Candidate, updated: Partial<PeerSettings>): Promise<void> {
-    const { peers: before } = this.kept
+    const { peers: before } = this.record
     const peers = withPeerSettings(before, peer, updated)
     if (this.run !== null)
       applyPeerSettings(this.run, peer.address, peers[peer.address], before[peer.address])
@@ -618,7 +618,7 @@ export class Entry {
   /** Connects to peers that the user specified. Throws if the torrent is paused. */
   connect(peers: readonly Candidate[]): void {
     if (!this.shouldRun) throw notRunningError()
-    void this.queue.then(() => this.found('manual', peers))
+    void this.queue.then(() => this.addCandidates('manual', peers))
   }
 
   /**
@@ -626,16 +626,16 @@ export class Entry {
    * example because the torrent is paused.
    */
   mediaFile(file: number): MediaFile | null {
-    const { run, contents, kept } = this
-    const at = contents === null ? undefined : shownFiles(contents)[file]
+    const { run, contents, record } = this
+    const at = contents === null ? undefined : visibleFiles(contents)[file]
     if (contents === null || at === undefined) return null
     if (run === null) throw notRunningError()
-    return mediaOf(run, contents, kept, at)
+    return mediaOf(run, contents, record, at)
   }
 
   /** Returns the .torrent file and its metadata. Rejects while only the info-hash is known. */
   async torrentFile(): Promise<{ readonly contents: Contents; readonly bytes: Uint8Array }> {
-    const bytes = await this.shared.keeping.torrent(this.kept.infoHash)
+    const bytes = await this.context.recordStore.torrent(this.record.infoHash)
     if (bytes === null || this.contents === null) throw metadataUnknownError()
     return { contents: this.contents, bytes }
   }
@@ -648,55 +648,55 @@ export class Entry {
     const { infoHashes, discovery: seeking } = this
     if (seeking?.isPrivate === isPrivate && seeking.infoHashes.length === infoHashes.length) return
     seeking?.stop()
-    this.discovery = startPeerDiscovery(this.shared, {
-      ...{ infoHashes, isPrivate, kept: this.kept },
-      completed: this.owesCompleted,
+    this.discovery = startPeerDiscovery(this.context, {
+      ...{ infoHashes, isPrivate, record: this.record },
+      completed: this.needsCompletedAnnounce,
       onCompletedAcknowledged: () => this.saveInBackground({ completedEvent: 'done' }),
-      facts: () => announceStatsOf(this.run, this.magnet?.connections.size ?? 0),
-      found: (source, peers) => this.found(source, peers),
-      changed: () => {
+      stats: () => announceStatsOf(this.run, this.magnet?.connections.size ?? 0),
+      onPeers: (source, peers) => this.addCandidates(source, peers),
+      onTrackerChange: () => {
         this.row = null
-        this.eventLog.hear(this.discovery?.trackers() ?? [])
+        this.eventLog.recordTrackerStatus(this.discovery?.trackers() ?? [])
       },
     })
   }
 
-  private found(source: Source, peers: readonly Candidate[]): void {
+  private addCandidates(source: Source, peers: readonly Candidate[]): void {
     const target = this.run ?? this.magnet
-    target?.found(source, peers)
+    target?.addCandidates(source, peers)
   }
 
-  private get owesCompleted(): boolean {
-    return this.kept.completedEvent === 'due' && this.run?.torrent.seeding === true
+  private get needsCompletedAnnounce(): boolean {
+    return this.record.completedEvent === 'due' && this.run?.torrent.seeding === true
   }
 
   private async completed(): Promise<void> {
-    if (this.owesCompleted) this.discovery?.completed()
-    if (this.kept.completedAt !== null) return
-    this.shared.log.info({ torrent: this.kept.name }, 'complete')
-    this.eventLog.note('complete')
-    await this.saveInBackground({ completedAt: this.shared.now() })
+    if (this.needsCompletedAnnounce) this.discovery?.completed()
+    if (this.record.completedAt !== null) return
+    this.context.log.info({ torrent: this.record.name }, 'complete')
+    this.eventLog.add('complete')
+    await this.saveInBackground({ completedAt: this.context.now() })
   }
 
   private get state(): TorrentState {
-    if (this.opening !== null || this.needsReopen) return 'checking'
+    if (this.operation !== null || this.needsReopen) return 'checking'
     if (this.failure !== null) return 'failed'
-    if (this.kept.paused) return 'paused'
+    if (this.record.paused) return 'paused'
     if (this.contents === null) return 'metadata'
     if (this.run === null) return this.shouldRun ? 'checking' : 'paused'
-    if (this.run.checking !== null) return 'checking'
+    if (this.run.checkProgress !== null) return 'checking'
     return this.run.torrent.complete ? 'seeding' : 'downloading'
   }
 
   /** True if the torrent is idle, so that the cached row is still accurate. */
   private isIdle({ state, problem, uploadedBytes }: TorrentRow): boolean {
-    if (this.opening !== null || this.magnet !== null) return false
+    if (this.operation !== null || this.magnet !== null) return false
     const torrent = this.run?.torrent
     if (torrent === undefined) return true
     // A peer can connect, download and disconnect between two calls.
-    if (this.kept.uploadedBytes + torrent.upBytes !== uploadedBytes) return false
+    if (this.record.uploadedBytes + torrent.upBytes !== uploadedBytes) return false
     return (
-      torrent.peers.size === 0 && torrent.complete === (state === 'seeding') && torrent.diskFault === problem
+      torrent.peers.size === 0 && torrent.complete === (state === 'seeding') && torrent.diskError === problem
     )
   }
 
@@ -706,13 +706,13 @@ export class Entry {
     const pieces = run?.torrent.havePieces ?? -1
     if (row !== null && row.peers === 0 && this.isIdle(row) && pieces === this.rowPieces) return row
     this.rowPieces = pieces
-    const { kept, contents, stoppedHave: rested, state, failure } = this
-    const checked = run?.checking ?? this.checked
+    const { record, contents, stoppedHave: stoppedHave, state, failure } = this
+    const checkProgress = run?.checkProgress ?? this.checkProgress
     const swarm = this.discovery?.trackers() ?? []
     const peers = run?.torrent.peers.size ?? this.magnet?.connections.size ?? 0
     const next = torrentRow({
-      ...{ kept, contents, run, rested, state, checked, failure, swarm, peers, ...countsOf(kept, run) },
-      slowed: this.slowUp !== null,
+      ...{ record, contents, run, stoppedHave, state, checkProgress, failure, swarm, peers, ...countsOf(record, run) },
+      slowed: this.slowSeedingLimit !== null,
     })
     if (row === null || Object.entries(next).some(([key, value]) => row[key as keyof TorrentRow] !== value))
       this.row = next
@@ -720,18 +720,18 @@ export class Entry {
   }
 
   details(parts: readonly DetailsPart[]): Details {
-    const { kept, contents, run } = this
-    const wants = (part: DetailsPart): boolean => parts.includes(part)
+    const { record, contents, run } = this
+    const isRequested = (part: DetailsPart): boolean => parts.includes(part)
     return {
-      infoHash: kept.infoHash,
-      ...(wants('files') && { files: contents === null ? [] : this.fileRows(contents) }),
-      ...(wants('peers') && { peers: run === null ? [] : peerRows(run, kept) }),
-      ...(wants('trackers') && {
-        trackers: trackerRows(this.discovery?.trackers() ?? [], this.shared.now()),
+      infoHash: record.infoHash,
+      ...(isRequested('files') && { files: contents === null ? [] : this.fileRows(contents) }),
+      ...(isRequested('peers') && { peers: run === null ? [] : peerRows(run, record) }),
+      ...(isRequested('trackers') && {
+        trackers: trackerRows(this.discovery?.trackers() ?? [], this.context.now()),
       }),
-      ...(wants('trackers') && { webSeeds: run?.webSeeds?.view ?? [] }),
-      ...(wants('log') && { log: this.eventLog.lines }),
-      ...(wants('pieces') && contents !== null && pieceMap(contents, run, this.stoppedHave)),
+      ...(isRequested('trackers') && { webSeeds: run?.webSeeds?.view ?? [] }),
+      ...(isRequested('log') && { log: this.eventLog.entries }),
+      ...(isRequested('pieces') && contents !== null && pieceMap(contents, run, this.stoppedHave)),
     }
   }
 
@@ -740,7 +740,7 @@ export class Entry {
   /** Returns the file rows. Unchanged rows keep their object identity. */
   private fileRows(contents: Contents): readonly FileRow[] {
     const have = this.run?.torrent.have ?? this.stoppedHave
-    const rows = fileRows(contents, have, this.kept, (file) => this.files?.savedPath(file))
+    const rows = fileRows(contents, have, this.record, (file) => this.files?.savedPath(file))
     this.lastFileRows = reuseUnchangedRows(this.lastFileRows, rows)
     return this.lastFileRows
   }

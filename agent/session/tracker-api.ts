@@ -7,7 +7,7 @@ import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { publishedName } from '@skep/wire/tracker/published-name.ts'
-import type { Shared } from './context.ts'
+import type { SessionContext } from './context.ts'
 
 const SERVICE_PATH = '/skep.tracker.v1.Tracker/'
 const TIMEOUT_MS = 10_000
@@ -21,17 +21,17 @@ const UNSUPPORTED_STATUSES: readonly unknown[] = [404, 405, 501]
 /** Interval at which the name is reported again. A replica forgets it after three intervals. */
 const NAME_REFRESH_MS = 10 * 60_000
 
-type Caller = Pick<Shared, 'peers' | 'signer' | 'log'>
+type Caller = Pick<SessionContext, 'peers' | 'signer' | 'log'>
 
 /** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and in `ticket` its passkey or null. */
-export type Service = { readonly origin: string; readonly ticket: string | null }
+export type Service = { readonly origin: string; readonly passkey: string | null }
 
 /** Returns the distinct endpoints among `origins` and the origins of the HTTP trackers in `urls`. */
 export function servicesOf(origins: readonly string[], urls: readonly string[]): Service[] {
   const passkeys = new Map<string, string | null>(origins.map((origin) => [origin, null]))
   for (const url of urls)
     if (/^https?:/i.test(url) && URL.canParse(url)) passkeys.set(new URL(url).origin, skepPasskeyOf(url))
-  return [...passkeys].map(([origin, ticket]) => ({ origin, ticket }))
+  return [...passkeys].map(([origin, passkey]) => ({ origin, passkey }))
 }
 
 export function reportPublication(caller: Caller, services: readonly Service[], metainfo: Metainfo): void {
@@ -82,13 +82,13 @@ const isAnnounced = (row: TorrentRow): boolean =>
 /** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */
 async function call(
   { peers, signer, log }: Caller,
-  { origin, ticket }: Service,
+  { origin, passkey }: Service,
   method: string,
   request: object,
 ): Promise<number | string> {
-  const credentials = ticket === null ? {} : { ticket }
+  const credentials = passkey === null ? {} : { passkey }
   const body = Buffer.from(JSON.stringify({ ...request, ...credentials, peerId: peers.peerId.toBase64() }))
-  const signed = ticket === null ? signer?.headers(SERVICE_PATH + method, body) : {}
+  const signed = passkey === null ? signer?.headers(SERVICE_PATH + method, body) : {}
   const response = await fetch(origin + SERVICE_PATH + method, {
     method: 'POST',
     headers: { 'content-type': 'application/json', ...signed },

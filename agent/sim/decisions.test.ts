@@ -41,12 +41,12 @@ test('pausing stops all downloads within a round trip, and resuming completes th
   const [seeder, leecher] = [join({ have: ALL }), join()]
   world.connect(leecher, seeder)
   world.clock.advance(3000)
-  leecher.hear({ kind: 'pause' })
+  leecher.handleEvent({ kind: 'pause' })
   // One round trip, plus the block that is being sent.
   world.clock.advance(40 + 10)
   assert.equal(bytesDownloadedIn(world, leecher, 5000), 0)
   assert.ok(leecher.wasted <= 50 / ((16384 * 1000) / 2e6) + 1, `${leecher.wasted} blocks were wasted`)
-  leecher.hear({ kind: 'resume' })
+  leecher.handleEvent({ kind: 'resume' })
   world.clock.advance(10_000)
   assert.equal(leecher.torrent.complete, true)
 })
@@ -56,14 +56,14 @@ test('snubs an unresponsive peer within a second of the timeout and gets its blo
   const [silent, seeder, leecher] = [join({ have: ALL }), join({ have: ALL }), join()]
   world.connect(leecher, silent)
   world.clock.advance(1000)
-  silent.gone = true
+  silent.hasLeft = true
   world.clock.advance(100)
   const number = leecher.links.keys().next().value!
-  const { movedMs } = leecher.torrent.peers.get(number)!
+  const { lastProgressMs } = leecher.torrent.peers.get(number)!
   world.connect(leecher, seeder)
-  world.clock.advance(movedMs + 8000 + 1000 - world.clock.now())
+  world.clock.advance(lastProgressMs + 8000 + 1000 - world.clock.now())
   assert.equal(leecher.torrent.peers.get(number)!.snubbed, true)
-  assert.equal(leecher.torrent.peers.get(number)!.asked <= 1, true)
+  assert.equal(leecher.torrent.peers.get(number)!.outstanding <= 1, true)
   world.clock.advance(10_000)
   assert.equal(leecher.torrent.complete, true)
 })
@@ -83,8 +83,8 @@ test("requests a disconnected peer's blocks from another peer immediately", () =
 
 test('bans the sole sender of a corrupt piece and keeps none of its data', () => {
   const { world, join } = newWorld()
-  const [corrupter, leecher] = [join({ have: ALL, lies: () => true }), join()]
-  leecher.hear({ kind: 'found', source: 'tracker', peers: [{ address: corrupter.address, port: 6881 }] })
+  const [corrupter, leecher] = [join({ have: ALL, corruptsBlock: () => true }), join()]
+  leecher.handleEvent({ kind: 'found', source: 'tracker', peers: [{ address: corrupter.address, port: 6881 }] })
   world.clock.advance(60_000)
   assert.equal(leecher.torrent.counts.banned, 1)
   assert.equal(leecher.torrent.havePieces, 0)
@@ -94,8 +94,8 @@ test('bans the sole sender of a corrupt piece and keeps none of its data', () =>
 test('smart ban identifies the corrupting peer among several contributors and keeps the honest ones', () => {
   const { world, join } = newWorld()
   // One block in 16 is corrupt, so piece hashes alone cannot identify the sender.
-  const lies = (piece: number, begin: number): boolean => (piece * 16 + begin / 16384) % 16 === 3
-  const corrupter = join({ have: ALL, lies, upBytesPerSecond: 4e6 })
+  const corruptsBlock = (piece: number, begin: number): boolean => (piece * 16 + begin / 16384) % 16 === 3
+  const corrupter = join({ have: ALL, corruptsBlock, upBytesPerSecond: 4e6 })
   const honest = [join({ have: ALL }), join({ have: ALL }), join({ have: ALL })]
   const leecher = join()
   for (const one of [corrupter, ...honest]) world.connect(leecher, one)
@@ -108,14 +108,14 @@ test('smart ban identifies the corrupting peer among several contributors and ke
 test('downloads a piece again after it is lost on disk', () => {
   const { world, join } = newWorld()
   const [seeder, leecher] = [join({ have: ALL }), join()]
-  leecher.hear({ kind: 'found', source: 'tracker', peers: [{ address: seeder.address, port: 6881 }] })
+  leecher.handleEvent({ kind: 'found', source: 'tracker', peers: [{ address: seeder.address, port: 6881 }] })
   world.clock.advance(30_000)
   assert.equal(leecher.torrent.complete, true)
-  leecher.hear({ kind: 'lost', piece: 5 })
+  leecher.handleEvent({ kind: 'lost', piece: 5 })
   assert.equal(leecher.torrent.complete, false)
   world.clock.advance(2000)
   assert.equal(leecher.torrent.complete, true)
-  assert.deepEqual(world.faults, [])
+  assert.deepEqual(world.failures, [])
 })
 
 test('prioritizes the pieces that a reader is waiting for', () => {
@@ -123,7 +123,7 @@ test('prioritizes the pieces that a reader is waiting for', () => {
   const [seeder, leecher] = [join({ have: ALL }), join()]
   world.connect(leecher, seeder)
   world.clock.advance(1000)
-  leecher.hear({ kind: 'read', reader: 1, first: 40, last: 49 })
+  leecher.handleEvent({ kind: 'read', reader: 1, first: 40, last: 49 })
   // Time for the outstanding requests plus ten pieces.
   world.clock.advance(((10 + 16) * PIECE_BYTES * 1000) / 2e6)
   for (let piece = 40; piece < 50; piece++) assert.ok(hasBit(leecher.torrent.have, piece), `piece ${piece}`)
@@ -136,12 +136,12 @@ test('user-assigned peer ranks override the choking algorithm', () => {
   const leechers = Array.from({ length: 6 }, () => join({ downBytesPerSecond: 0.3e6 }))
   const [boosted, pinned, banned] = leechers as [Member, Member, Member]
   for (const one of leechers) world.connect(one, seeder)
-  seeder.hear({ kind: 'rank', address: boosted.address, rank: 'boosted' })
-  seeder.hear({ kind: 'rank', address: pinned.address, rank: 'pinned' })
-  seeder.hear({ kind: 'rank', address: banned.address, rank: 'banned' })
+  seeder.handleEvent({ kind: 'rank', address: boosted.address, rank: 'boosted' })
+  seeder.handleEvent({ kind: 'rank', address: pinned.address, rank: 'pinned' })
+  seeder.handleEvent({ kind: 'rank', address: banned.address, rank: 'banned' })
   world.clock.advance(30_000)
-  const got = leechers.map(({ torrent }) => torrent.downBytes)
-  assert.ok(got[0]! > 3 * got[4]! && got[1]! > 3 * got[5]!, `${got}`)
+  const downloaded = leechers.map(({ torrent }) => torrent.downBytes)
+  assert.ok(downloaded[0]! > 3 * downloaded[4]! && downloaded[1]! > 3 * downloaded[5]!, `${downloaded}`)
   assert.equal(seeder.torrent.peers.size, 5)
   world.connect(banned, seeder)
   assert.equal(seeder.torrent.peers.size, 5)
@@ -152,7 +152,7 @@ test('PEX spreads peers from a single contact, except in a private torrent', () 
     const { world, join } = newWorld(isPrivate)
     const [hub, ...others] = Array.from({ length: 8 }, () => join()) as [Member, ...Member[]]
     for (const one of others)
-      one.hear({ kind: 'found', source: 'tracker', peers: [{ address: hub.address, port: 6881 }] })
+      one.handleEvent({ kind: 'found', source: 'tracker', peers: [{ address: hub.address, port: 6881 }] })
     world.clock.advance(130_000)
     assert.equal(others[3]!.torrent.peers.size, isPrivate ? 1 : 7)
   }
@@ -160,7 +160,7 @@ test('PEX spreads peers from a single contact, except in a private torrent', () 
 
 test('many idle connections from one address do not lock out another peer', () => {
   const { world, join } = newWorld(true)
-  const leecher = join({ settings: { connectionsMost: 10 } })
+  const leecher = join({ settings: { maxConnections: 10 } })
   for (let i = 0; i < 30; i++) world.connect(join({ address: '10.0.0.66', upBytesPerSecond: 1 }), leecher)
   world.connect(join({ have: ALL }), leecher)
   world.clock.advance(20_000)

@@ -13,35 +13,35 @@ type Fault = (member: Member, random: Random, world: World) => () => void
 
 const FAULTS: readonly Fault[] = [
   (member) => {
-    member.hear({ kind: 'pause' })
-    return () => member.hear({ kind: 'resume' })
+    member.handleEvent({ kind: 'pause' })
+    return () => member.handleEvent({ kind: 'resume' })
   },
   (member) => {
-    member.hear({ kind: 'disk-failed', reason: 'full' })
-    return () => member.hear({ kind: 'disk-ready' })
+    member.handleEvent({ kind: 'disk-failed', reason: 'full' })
+    return () => member.handleEvent({ kind: 'disk-ready' })
   },
   (member) => {
-    member.hear({ kind: 'buffers', pieces: 3 })
-    return () => member.hear({ kind: 'buffers', pieces: member.options.buffers })
+    member.handleEvent({ kind: 'buffers', pieces: 3 })
+    return () => member.handleEvent({ kind: 'buffers', pieces: member.options.buffers })
   },
   (member) => {
-    member.stalls = true
-    return () => member.goOn()
+    member.isStalled = true
+    return () => member.endStall()
   },
   (member, random, world) => {
     const piece = random.below(world.contents.piecesCount)
     const owners = [...world.members.values()].filter(({ torrent }) => hasBit(torrent.have, piece))
-    if (owners.length > 2 && owners.includes(member)) member.hear({ kind: 'lost', piece })
+    if (owners.length > 2 && owners.includes(member)) member.handleEvent({ kind: 'lost', piece })
     return () => {}
   },
   (member, random) => {
     const first = random.below(member.torrent.contents.piecesCount)
-    member.hear({ kind: 'read', reader: 1, first, last: first + 20 })
-    return () => member.hear({ kind: 'read', reader: 1, first: 1, last: 0 })
+    member.handleEvent({ kind: 'read', reader: 1, first, last: first + 20 })
+    return () => member.handleEvent({ kind: 'read', reader: 1, first: 1, last: 0 })
   },
   (member) => {
-    member.hear({ kind: 'wanted', files: [0] })
-    return () => member.hear({ kind: 'wanted', files: null })
+    member.handleEvent({ kind: 'wanted', files: [0] })
+    return () => member.handleEvent({ kind: 'wanted', files: null })
   },
 ]
 

@@ -26,7 +26,7 @@ export type MemberOptions = {
   readonly buffers: number
   readonly have: Uint8Array | null
   /** Returns true to corrupt a block. Undefined for an honest peer. */
-  readonly lies?: (piece: number, begin: number) => boolean
+  readonly corruptsBlock?: (piece: number, begin: number) => boolean
   /** Overrides of the default settings. */
   readonly settings?: Partial<Settings>
 }
@@ -41,9 +41,9 @@ export class Member {
   readonly links = new Map<PeerNumber, Link>()
   readonly peerId: Uint8Array
   finishedMs: number | null = null
-  gone = false
+  hasLeft = false
   /** True while the member's uploads are stalled without its knowledge. */
-  stalls = false
+  isStalled = false
   /** True once the member is complete and the simulation has decided whether it leaves. */
   leaving = false
   /** Number of blocks received that were cancelled or never requested. */
@@ -54,7 +54,7 @@ export class Member {
   private sending = false
   /** Round-robin queue of peers with pending uploads. */
   private readonly uploadOrder: PeerNumber[] = []
-  downFreeMs = 0
+  downlinkFreeAtMs = 0
   private readonly effects: Effects
 
   constructor(world: World, contents: Contents, options: MemberOptions, random: Random) {
@@ -66,25 +66,25 @@ export class Member {
     const settings = { peerId: this.peerId, ...options.settings }
     this.torrent = newTorrent(contents, options.have, () => random.unit(), settings)
     this.effects = this.makeEffects()
-    this.hear({ kind: 'buffers', pieces: options.buffers })
+    this.handleEvent({ kind: 'buffers', pieces: options.buffers })
   }
 
-  hear(event: TorrentEvent): void {
-    if (!this.gone) step(this.torrent, event, this.world.clock.now(), this.effects)
+  handleEvent(event: TorrentEvent): void {
+    if (!this.hasLeft) step(this.torrent, event, this.world.clock.now(), this.effects)
   }
 
   /** Delivers a message from a link. */
-  arrive(link: Link, event: TorrentEvent, data: number): void {
-    if (this.gone || !this.links.has(link.numberAt(this))) return
-    if (event.kind === 'block') this.arriveBlock(event, data)
-    else this.hear(event)
+  deliver(link: Link, event: TorrentEvent, data: number): void {
+    if (this.hasLeft || !this.links.has(link.numberAt(this))) return
+    if (event.kind === 'block') this.deliverBlock(event, data)
+    else this.handleEvent(event)
   }
 
-  private arriveBlock(event: Extract<TorrentEvent, { kind: 'block' }>, data: number): void {
+  private deliverBlock(event: Extract<TorrentEvent, { kind: 'block' }>, data: number): void {
     const { peer, piece, begin, length } = event
     if (expects(this.torrent, peer, piece, begin, length) === 0) {
       this.wasted++
-      this.hear({ kind: 'unasked', peer, bytes: length })
+      this.handleEvent({ kind: 'unrequested-block', peer, bytes: length })
       return
     }
     let buffer = this.buffers.get(piece)
@@ -95,7 +95,7 @@ export class Member {
         this.world.fail(`${this.name} exceeded its buffer limit`)
     }
     buffer[begin / BLOCK_BYTES] = data
-    this.hear(event)
+    this.handleEvent(event)
   }
 
   private verify(piece: number, withHashes: boolean): void {
@@ -106,7 +106,7 @@ export class Member {
       this.buffers.delete(piece)
       if (ok && hasBit(this.torrent.have, piece))
         this.world.fail(`${this.name} has written piece ${piece} twice`)
-      this.hear({ kind: 'verified', piece, ok, sums: ok && !withHashes ? null : blockHashes(buffer, blocks) })
+      this.handleEvent({ kind: 'verified', piece, ok, hashes: ok && !withHashes ? null : blockHashes(buffer, blocks) })
     })
   }
 
@@ -131,7 +131,7 @@ export class Member {
       unchoke: simple('unchoke'),
       interested: simple('interested'),
       notInterested: simple('not-interested'),
-      greet: (to) => {
+      sendBitfield: (to) => {
         const { have, havePieces, seeding } = this.torrent
         if (seeding) sendTo(to, (peer) => ({ kind: 'have-all', peer }))
         else if (havePieces === 0) sendTo(to, (peer) => ({ kind: 'have-none', peer }))
@@ -148,13 +148,13 @@ export class Member {
         if (!this.uploadOrder.includes(to)) this.uploadOrder.push(to)
         this.sendNext()
       },
-      withdraw: (to, piece, begin, length) => {
+      cancelUpload: (to, piece, begin, length) => {
         const queue = this.queues.get(to) ?? []
         const at = queue.findIndex((one) => one.piece === piece && one.begin === begin)
         if (at < 0) return
         queue.splice(at, 1)
         reject(to, piece, begin, length)
-        this.world.clock.after(0, () => this.hear({ kind: 'served', peer: to, blocks: 1, bytes: 0 }))
+        this.world.clock.after(0, () => this.handleEvent({ kind: 'served', peer: to, blocks: 1, bytes: 0 }))
       },
       verify: (piece, withHashes) => this.verify(piece, withHashes),
       discard: (piece) => this.buffers.delete(piece),
@@ -171,7 +171,7 @@ export class Member {
 
   /** Sends one block at a time, rotating through the peers. */
   private sendNext(): void {
-    if (this.sending || this.gone || this.stalls) return
+    if (this.sending || this.hasLeft || this.isStalled) return
     let to = this.uploadOrder.shift()
     while (to !== undefined && !this.queues.get(to)?.length) to = this.uploadOrder.shift()
     if (to === undefined) return
@@ -184,24 +184,24 @@ export class Member {
       const link = this.links.get(to)
       if (link !== undefined) {
         const peer = link.numberAt(link.other(this))
-        const data = this.options.lies?.(piece, begin) ? CORRUPT : VALID
+        const data = this.options.corruptsBlock?.(piece, begin) ? CORRUPT : VALID
         link.send(this, { kind: 'block', peer, piece, begin, length }, data)
       }
-      this.hear({ kind: 'served', peer: to, blocks: 1, bytes: length })
+      this.handleEvent({ kind: 'served', peer: to, blocks: 1, bytes: length })
       this.sendNext()
     })
   }
 
   /** Ends a stall. */
-  goOn(): void {
-    this.stalls = false
+  endStall(): void {
+    this.isStalled = false
     this.sendNext()
   }
 
   forget(peer: PeerNumber): void {
     this.links.delete(peer)
     this.queues.delete(peer)
-    this.hear({ kind: 'disconnected', peer })
+    this.handleEvent({ kind: 'disconnected', peer })
   }
 }
 

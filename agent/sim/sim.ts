@@ -32,28 +32,28 @@ function main(): number {
     return 0
   }
   const print = (text: string): void => void process.stdout.write(`${text}\n`)
-  const [agents, pieces, liars] = [values.agents, values.pieces, values.liars].map(Number)
-  const own = {
+  const [agents, pieces, corrupters] = [values.agents, values.pieces, values.liars].map(Number)
+  const overrides = {
     agents: agents!,
     pieces: pieces!,
-    liars: liars!,
+    corrupters: corrupters!,
     inOrder: values['in-order'],
-    stays: values.stays,
+    seederStays: values.stays,
   }
   let failed = 0
   const [from, seeds] = [Number(values.from), Number(values.seeds)]
   for (let seed = from; seed < from + seeds; seed++) {
-    const began = performance.now()
-    const swarm = new Swarm({ ...SWARM, ...own, seed })
+    const startedAt = performance.now()
+    const swarm = new Swarm({ ...SWARM, ...overrides, seed })
     const outcome = swarm.run()
-    if (values.trace) for (const note of swarm.world.notes) print(note)
-    print(`seed ${seed}: ${formatOutcome(outcome)} (${((performance.now() - began) / 1000).toFixed(1)} s)`)
-    if (outcome.faults.length === 0) continue
+    if (values.trace) for (const line of swarm.world.traceLines) print(line)
+    print(`seed ${seed}: ${formatOutcome(outcome)} (${((performance.now() - startedAt) / 1000).toFixed(1)} s)`)
+    if (outcome.failures.length === 0) continue
     failed++
-    for (const failure of outcome.faults) print(`FAILED  seed ${seed}: ${failure}`)
-    const order = `${own.inOrder ? ' --in-order' : ''}${own.stays ? ' --stays' : ''}`
+    for (const failure of outcome.failures) print(`FAILED  seed ${seed}: ${failure}`)
+    const order = `${overrides.inOrder ? ' --in-order' : ''}${overrides.seederStays ? ' --stays' : ''}`
     print(
-      `        npm run sim -- agent --seeds 1 --from ${seed} --agents ${agents} --pieces ${pieces} --liars ${liars}${order} --trace`,
+      `        npm run sim -- agent --seeds 1 --from ${seed} --agents ${agents} --pieces ${pieces} --liars ${corrupters}${order} --trace`,
     )
   }
   for (const peers of [1, 200]) {
@@ -71,7 +71,7 @@ const formatOutcome = (o: Outcome): string =>
   [
     `${o.seconds === null ? 'not all finished' : `all finished after ${o.seconds} s`}`,
     o.copies === null ? 'the seeder stayed' : `at least ${o.copies} copies of each piece when the seeder left`,
-    `sent ${o.sentMedian.toFixed(2)} (median) to ${o.sentMost.toFixed(2)} copies`,
+    `sent ${o.sentMedian.toFixed(2)} (median) to ${o.sentMax.toFixed(2)} copies`,
     `${(100 * o.wasted).toFixed(2)} % wasted`,
     `${o.crashes} crashes`,
   ].join(', ')

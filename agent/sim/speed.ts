@@ -35,7 +35,7 @@ export function costOfBlock(peers: number, pieces: number): Cost {
     verify: (piece) => toVerify.push(piece),
   }
   const t = newTorrent(contentsOf(pieces, PIECE_LENGTH_BYTES), null, () => random.unit(), {
-    connectionsMost: peers,
+    maxConnections: peers,
   })
   let now = 0
   const dispatch = (event: TorrentEvent): void => step(t, event, now, effects)
@@ -47,9 +47,9 @@ export function costOfBlock(peers: number, pieces: number): Cost {
     dispatch({ kind: 'unchoke', peer })
   }
   const block: TorrentEvent = { kind: 'block', peer: 0, piece: 0, begin: 0, length: 0 }
-  const verified = { kind: 'verified' as const, piece: 0, ok: true, sums: null }
+  const verified = { kind: 'verified' as const, piece: 0, ok: true, hashes: null }
   const before = allocated()
-  const began = performance.now()
+  const startedAt = performance.now()
   let blocks = 0
   while (tail < head) {
     const at = 4 * (tail++ & (RING - 1))
@@ -66,8 +66,8 @@ export function costOfBlock(peers: number, pieces: number): Cost {
       dispatch(verified)
     }
   }
-  const nanoseconds = ((performance.now() - began) * 1e6) / blocks
-  if (!t.complete) throw new Error(`${t.picker.missing} pieces are missing`)
+  const nanoseconds = ((performance.now() - startedAt) * 1e6) / blocks
+  if (!t.complete) throw new Error(`${t.picker.missingCount} pieces are missing`)
   return { nanoseconds, bytes: (allocated() - before) / blocks }
 }
 

@@ -25,7 +25,7 @@ test('a leecher downloads every block once, at link speed', () => {
   const leecher = world.join(options('leecher', '10.0.0.2', null))
   world.connect(leecher, seeder)
   world.clock.advance(10_000)
-  assert.deepEqual(world.faults, [])
+  assert.deepEqual(world.failures, [])
   assert.equal(leecher.torrent.complete, true)
   assert.equal(leecher.torrent.downBytes, world.contents.lengthBytes)
   assert.equal(leecher.wasted, 0)
@@ -51,16 +51,16 @@ test('three leechers share pieces so that the seeder uploads little more than on
 const small = { ...SWARM, agents: 24, pieces: 400, seed: 1 }
 
 test('a swarm with churn finishes although its only seeder leaves early', () => {
-  assert.deepEqual(new Swarm(small).run().faults, [])
+  assert.deepEqual(new Swarm(small).run().failures, [])
 })
 
 test('a swarm finishes although some peers send corrupt blocks', () => {
-  assert.deepEqual(new Swarm({ ...small, liars: 3, seed: 2 }).run().faults, [])
+  assert.deepEqual(new Swarm({ ...small, corrupters: 3, seed: 2 }).run().failures, [])
 })
 
 test('the simulation detects that sequential downloading leaves too few copies when the seeder leaves', () => {
-  const { faults } = new Swarm({ ...small, inOrder: true }).run()
-  assert.ok(faults.some((failure) => failure.includes('copies when the seeder left')))
+  const { failures } = new Swarm({ ...small, inOrder: true }).run()
+  assert.ok(failures.some((failure) => failure.includes('copies when the seeder left')))
 })
 
 test('allocates memory per piece, not per block', () => {

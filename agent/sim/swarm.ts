@@ -13,25 +13,25 @@ export type SwarmOptions = {
   readonly pieces: number
   readonly pieceLengthBytes: number
   /** Number of agents that send corrupt blocks. */
-  readonly liars: number
+  readonly corrupters: number
   /** All agents download sequentially. The swarm must then fail, which shows that the checks work. */
   readonly inOrder: boolean
   /** True if the seeder never leaves. */
-  readonly stays: boolean
+  readonly seederStays: boolean
 }
 
 export const SWARM: Omit<SwarmOptions, 'seed'> = {
   agents: 200,
   pieces: 512,
   pieceLengthBytes: 64 * 1024,
-  liars: 0,
+  corrupters: 0,
   inOrder: false,
-  stays: false,
+  seederStays: false,
 }
 
 export type Outcome = {
   /** Descriptions of the failed checks. Empty on success. */
-  readonly faults: readonly string[]
+  readonly failures: readonly string[]
   /** Simulated seconds until all agents were complete, or null if they never were. */
   readonly seconds: number | null
   /** Copies of the rarest piece when the seeder left, or null if it stayed. */
@@ -40,7 +40,7 @@ export type Outcome = {
   readonly wasted: number
   /** Median and maximum upload per agent, in multiples of the torrent size. */
   readonly sentMedian: number
-  readonly sentMost: number
+  readonly sentMax: number
   readonly crashes: number
 }
 
@@ -89,10 +89,10 @@ export class Swarm {
     this.options = options
     this.random = new Random(options.seed)
     this.world = new World(this.random.fork(), options.pieces, options.pieceLengthBytes)
-    this.expected = options.agents - options.liars
+    this.expected = options.agents - options.corrupters
     const all = new Uint8Array(bytesOfBits(options.pieces))
     for (let piece = 0; piece < options.pieces; piece++) setBit(all, piece)
-    this.seeder = this.join({ ...this.newcomer('seeder', 1), upBytesPerSecond: SEEDER_SPEED, have: all })
+    this.seeder = this.join({ ...this.newMemberOptions('seeder', 1), upBytesPerSecond: SEEDER_SPEED, have: all })
     const copyMs = (this.world.contents.lengthBytes * 1000) / SEEDER_SPEED
     for (let i = 0; i < options.agents; i++) {
       const maxDelayMs = this.random.chance(EARLY_SHARE) ? copyMs / 3 : 3 * copyMs
@@ -100,7 +100,7 @@ export class Swarm {
     }
   }
 
-  private newcomer(name: string, number: number): MemberOptions {
+  private newMemberOptions(name: string, number: number): MemberOptions {
     const { random } = this
     return {
       name,
@@ -110,15 +110,15 @@ export class Swarm {
       latencyMs: random.between(5, 60),
       buffers: 256,
       have: null,
-      settings: { connectionsMost: MAX_CONNECTIONS },
+      settings: { maxConnections: MAX_CONNECTIONS },
     }
   }
 
   private arrive(i: number): void {
-    const options = this.newcomer(`agent ${i}`, i + 2)
+    const options = this.newMemberOptions(`agent ${i}`, i + 2)
     const { random, world } = this
-    if (i < this.options.liars) {
-      this.join({ ...options, lies: () => random.chance(0.5) })
+    if (i < this.options.corrupters) {
+      this.join({ ...options, corruptsBlock: () => random.chance(0.5) })
       return
     }
     const member = this.join(options)
@@ -138,29 +138,29 @@ export class Swarm {
    * not the piece picker's fault.
    */
   private afterSeederLeft(run: () => void): void {
-    if (this.options.stays || this.seeder.gone) run()
+    if (this.options.seederStays || this.seeder.hasLeft) run()
     else this.world.clock.after(1000, () => this.afterSeederLeft(run))
   }
 
   private join(options: MemberOptions): Member {
     const member = this.world.join(options)
-    if (this.options.inOrder) member.hear({ kind: 'sequential', on: true })
+    if (this.options.inOrder) member.handleEvent({ kind: 'sequential', events: true })
     this.announce(member)
     return member
   }
 
   /** Simulates a tracker announce that returns random peers. */
   private announce(member: Member): void {
-    if (member.gone) return
+    if (member.hasLeft) return
     const others = this.random.shuffle([...this.world.members.values()].filter((one) => one !== member))
     const peers = others.slice(0, NUMWANT).map(({ address }) => ({ address, port: 6881 }))
-    member.hear({ kind: 'found', source: 'tracker', peers })
+    member.handleEvent({ kind: 'found', source: 'tracker', peers })
     this.world.clock.after(ANNOUNCE_MS, () => this.announce(member))
   }
 
   /** Crashes an agent and restarts it later with its verified pieces. */
   private crash(member: Member, options: MemberOptions): void {
-    if (member.gone || member.torrent.complete) return
+    if (member.hasLeft || member.torrent.complete) return
     this.crashes++
     this.world.leave(member)
     this.agents.splice(this.agents.indexOf(member), 1)
@@ -172,13 +172,13 @@ export class Swarm {
   /** Runs once per simulated second and lets the seeder and complete agents leave. */
   private tick(): void {
     const { seeder, world, random } = this
-    const enough = SEEDER_COPIES + Number(this.options.liars > 0)
+    const enough = SEEDER_COPIES + Number(this.options.corrupters > 0)
     if (
-      !this.options.stays &&
-      !seeder.gone &&
+      !this.options.seederStays &&
+      !seeder.hasLeft &&
       seeder.torrent.upBytes >= enough * world.contents.lengthBytes
     ) {
-      this.copies = this.rarest()
+      this.copies = this.rarestCopies()
       world.leave(seeder)
     }
     for (const member of this.agents) {
@@ -187,17 +187,17 @@ export class Swarm {
       if (random.chance(LEAVE_SHARE))
         world.clock.after(random.exponential(STAY_MS), () => {
           // The last few complete agents stay to seed.
-          if (this.agents.filter((one) => !one.gone && one.torrent.complete).length > 3) world.leave(member)
+          if (this.agents.filter((one) => !one.hasLeft && one.torrent.complete).length > 3) world.leave(member)
         })
     }
   }
 
-  private rarest(): number {
+  private rarestCopies(): number {
     const { pieces } = this.options
     let min = Number.POSITIVE_INFINITY
     for (let piece = 0; piece < pieces; piece++) {
       let copies = 0
-      for (const { torrent, gone } of this.agents) copies += Number(!gone && hasBit(torrent.have, piece))
+      for (const { torrent, hasLeft } of this.agents) copies += Number(!hasLeft && hasBit(torrent.have, piece))
       min = Math.min(min, copies)
     }
     return min
@@ -216,21 +216,21 @@ export class Swarm {
 
   private evaluate(seconds: number | null): Outcome {
     const { agents, copies, crashes, world } = this
-    const sum = (of: (member: Member) => number): number => agents.reduce((all, one) => all + of(one), 0)
+    const sum = (valueOf: (member: Member) => number): number => agents.reduce((all, one) => all + valueOf(one), 0)
     const wasted = sum(({ torrent }) => torrent.wastedBytes) / sum(({ torrent }) => torrent.downBytes)
     const sent = agents
       .map(({ torrent }) => torrent.upBytes / world.contents.lengthBytes)
       .sort((a, b) => a - b)
-    const [sentMedian, sentMost] = [sent[sent.length >> 1]!, sent.at(-1)!]
-    const faults = [...world.faults]
+    const [sentMedian, sentMax] = [sent[sent.length >> 1]!, sent.at(-1)!]
+    const failures = [...world.failures]
     const unfinished = agents.filter(({ finishedMs }) => finishedMs === null).length
-    if (seconds === null) faults.push(`${unfinished} agents have not finished`)
+    if (seconds === null) failures.push(`${unfinished} agents have not finished`)
     if (copies !== null && copies < MIN_COPIES)
-      faults.push(`a piece had ${copies} copies when the seeder left; expected at least ${MIN_COPIES}`)
-    if (wasted > MAX_WASTED) faults.push(`${(100 * wasted).toFixed(1)} % of the downloaded bytes were wasted`)
-    if (sentMost > MAX_COPIES_SENT) faults.push(`an agent sent ${sentMost.toFixed(1)} copies`)
+      failures.push(`a piece had ${copies} copies when the seeder left; expected at least ${MIN_COPIES}`)
+    if (wasted > MAX_WASTED) failures.push(`${(100 * wasted).toFixed(1)} % of the downloaded bytes were wasted`)
+    if (sentMax > MAX_COPIES_SENT) failures.push(`an agent sent ${sentMax.toFixed(1)} copies`)
     if (sentMedian < MIN_MEDIAN_COPIES_SENT)
-      faults.push(`the median agent uploaded ${sentMedian.toFixed(2)} copies`)
-    return { faults, seconds, copies, wasted, sentMedian, sentMost, crashes }
+      failures.push(`the median agent uploaded ${sentMedian.toFixed(2)} copies`)
+    return { failures, seconds, copies, wasted, sentMedian, sentMax, crashes }
   }
 }

@@ -36,20 +36,20 @@ export class Link {
     const side = this.ends[0] === from ? 0 : 1
     let at = this.world.clock.now() + from.options.latencyMs + to.options.latencyMs
     if (event.kind === 'block') {
-      at = Math.max(at, to.downFreeMs) + (event.length * 1000) / to.options.downBytesPerSecond
-      to.downFreeMs = at
+      at = Math.max(at, to.downlinkFreeAtMs) + (event.length * 1000) / to.options.downBytesPerSecond
+      to.downlinkFreeAtMs = at
     }
     at = Math.max(at, this.arrivesMs[side])
     this.arrivesMs[side] = at
     this.world.clock.after(at - this.world.clock.now(), () => {
-      if (this.open) to.arrive(this, event, data)
+      if (this.open) to.deliver(this, event, data)
     })
   }
 
   cut(reason: string): void {
     if (!this.open) return
     this.open = false
-    this.world.note(`${this.ends[0].name} - ${this.ends[1].name}: ${reason}`)
+    this.world.trace(`${this.ends[0].name} - ${this.ends[1].name}: ${reason}`)
     for (const end of this.ends) this.world.clock.after(0, () => end.forget(this.numberAt(end)))
   }
 }
@@ -61,8 +61,8 @@ export class World {
   /** Current members by address. */
   readonly members = new Map<string, Member>()
   private readonly ticks = new Map<Member, Timer>()
-  readonly faults: string[] = []
-  readonly notes: string[] = []
+  readonly failures: string[] = []
+  readonly traceLines: string[] = []
   readonly diskMs = 5
   private numbers = 0
 
@@ -76,7 +76,7 @@ export class World {
     this.members.set(options.address, member)
     this.ticks.set(
       member,
-      this.clock.every(1000, () => member.hear({ kind: 'tick' })),
+      this.clock.every(1000, () => member.handleEvent({ kind: 'tick' })),
     )
     return member
   }
@@ -90,11 +90,11 @@ export class World {
     ] as const) {
       const { address, peerId } = link.other(end)
       const peer = link.numberAt(end)
-      end.hear({ kind: 'connected', peer, address, port: 6881, incoming, peerId, fast: true, extended: true })
-      const [requestsMost, metadataBytes] = [1000, 0]
+      end.handleEvent({ kind: 'connected', peer, address, port: 6881, incoming, peerId, fast: true, extended: true })
+      const [maxRequests, metadataBytes] = [1000, 0]
       this.clock.after(end.options.latencyMs, () =>
-        end.hear({
-          ...{ kind: 'extended-handshake', peer, requestsMost, metadataBytes },
+        end.handleEvent({
+          ...{ kind: 'extended-handshake', peer, maxRequests, metadataBytes },
           ...{ listenPort: 6881, uploadOnly: false, pex: true },
         }),
       )
@@ -104,26 +104,26 @@ export class World {
   dial(from: Member, { address, port }: Candidate): void {
     this.clock.after(from.options.latencyMs * 2, () => {
       const to = this.members.get(address)
-      if (to === undefined || to === from) from.hear({ kind: 'unreachable', address, port })
+      if (to === undefined || to === from) from.handleEvent({ kind: 'unreachable', address, port })
       else this.connect(from, to)
     })
   }
 
   leave(member: Member): void {
-    if (member.gone) return
+    if (member.hasLeft) return
     for (const link of [...member.links.values()]) link.cut(`${member.name} leaves`)
-    member.gone = true
+    member.hasLeft = true
     this.members.delete(member.address)
     this.clock.cancel(this.ticks.get(member)!)
     this.ticks.delete(member)
   }
 
-  fail(what: string): void {
-    this.faults.push(`${(this.clock.now() / 1000).toFixed(3)} s: ${what}`)
+  fail(message: string): void {
+    this.failures.push(`${(this.clock.now() / 1000).toFixed(3)} s: ${message}`)
   }
 
-  note(what: string): void {
-    this.notes.push(`${(this.clock.now() / 1000).toFixed(3)} s: ${what}`)
+  trace(message: string): void {
+    this.traceLines.push(`${(this.clock.now() / 1000).toFixed(3)} s: ${message}`)
   }
 }
 

@@ -7,8 +7,8 @@ import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { CommandHandler } from '../session/handlers.ts'
 import { Boundary } from '../storage/guard/boundary.ts'
 import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
-import { newReach } from '../discovery/address-policy.ts'
-import { lockFolder } from './data-dir-lock.ts'
+import { newAddressPolicy } from '../discovery/address-policy.ts'
+import { lockDataDir } from './data-dir-lock.ts'
 import { openControl } from './api.ts'
 import { openSharedServices } from './services.ts'
 import type { AgentConfig } from '../options.ts'
@@ -35,7 +35,7 @@ export type StartupContext = {
   /** The tracker cluster that runs alongside the agent, if any. The web UI shows its status. */
   readonly cluster?: { readonly origins: readonly string[]; readonly tokenFile: string } | null
   /** Cleanup functions, which run in reverse order at shutdown. */
-  readonly ends: (() => unknown)[]
+  readonly cleanups: (() => unknown)[]
 }
 
 export type RunningAgent = {
@@ -64,60 +64,60 @@ function boundaryOf({ config, cluster }: StartupContext): Boundary {
  * Starts an agent. Rejects if the data directory is in use, a port cannot be bound, an option is invalid, or
  * a file system call fails.
  */
-export async function openAgent(options: Omit<StartupContext, 'ends'>): Promise<RunningAgent> {
-  const context: StartupContext = { ...options, ends: [] }
-  const { config, ends } = context
+export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Promise<RunningAgent> {
+  const context: StartupContext = { ...options, cleanups: [] }
+  const { config, cleanups } = context
   const { dataDir, maxDown, maxUp } = config
   const downloadDir = resolve(config.downloadDir)
   const stop = async (): Promise<void> => {
-    for (const end of ends.splice(0).reverse()) await end()
+    for (const end of cleanups.splice(0).reverse()) await end()
   }
   try {
     await makePrivateFolder(dataDir)
     await makeFolder(downloadDir)
-    const unlock = lockFolder(dataDir)
+    const unlock = lockDataDir(dataDir)
     if (unlock === null)
       throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
-    ends.push(unlock)
+    cleanups.push(unlock)
 
     const boundary = boundaryOf(context)
     const shared = await openSharedServices(context, boundary)
-    const session = new Session({ shared, dataDir, limits: { down: maxDown, up: maxUp } })
+    const session = new Session({ context: shared, dataDir, limits: { down: maxDown, up: maxUp } })
     await session.open()
-    ends.push(() => session.stop())
+    cleanups.push(() => session.stop())
     const services = servicesOf(context.services ?? [], shared.extraTrackers)
-    if (config.name !== null) ends.push(reportAgentName(shared, services, config.name, () => session.rows()))
+    if (config.name !== null) cleanups.push(reportAgentName(shared, services, config.name, () => session.rows()))
 
     if (config.watchDir !== null) {
       const add = (found: TorrentSource): Promise<unknown> =>
         session.add(found, { ...DEFAULT_ADD_OPTIONS, folder: downloadDir })
-      ends.push(await watchFolder({ folder: config.watchDir, add, log: options.log }))
+      cleanups.push(await watchFolder({ folder: config.watchDir, add, log: options.log }))
     }
 
     const folder = config.publishDir === null ? null : await openPublishDir(config.publishDir, config)
-    const places = new AllowedPaths(allowedDirectories(config), boundary)
+    const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
     const { name, version } = { name: config.name ?? 'agent', version: options.version }
-    const room = new FreeSpaceMonitor(downloadDir)
-    await room.look()
+    const freeSpace = new FreeSpaceMonitor(downloadDir)
+    await freeSpace.refresh()
     const stopping = new AbortController()
     let publishing = Promise.resolve()
-    ends.push(() => {
+    cleanups.push(() => {
       stopping.abort(agentStoppingError())
       return publishing
     })
     const commands = new CommandHandler({
-      ...{ room, signal: stopping.signal },
-      ...{ shared, session, places, downloadDir, name, version, services: context.services ?? [] },
+      ...{ freeSpace, signal: stopping.signal },
+      ...{ context: shared, session, allowedPaths, downloadDir, name, version, services: context.services ?? [] },
       hasCluster: (context.cluster ?? null) !== null,
-      reach: (url) => newReach([url]),
+      addressPolicy: (url) => newAddressPolicy([url]),
     })
     if (folder !== null)
       publishing = publishFolder({
         ...{ folder, log: options.log, signal: stopping.signal },
         torrents: () =>
-          Array.from(session.entries.values(), ({ kept, files }) => ({
-            ...kept,
-            names: files?.paths ?? kept.names,
+          Array.from(session.entries.values(), ({ record, files }) => ({
+            ...record,
+            names: files?.paths ?? record.names,
           })),
         publish: (origin, hybridHash) => commands.publishFromDir(origin, hybridHash),
         remove: async (infoHash) => void (await session.remove(session.find([infoHash]), false)),
@@ -127,7 +127,7 @@ export async function openAgent(options: Omit<StartupContext, 'ends'>): Promise<
       totals: () => shared.peers.totals(),
       dht: () => shared.dht?.view() ?? null,
     })
-    return { control: control.place, offer: control.offer, listenPort: shared.peers.port, downloadDir, stop }
+    return { control: control.address, offer: control.offer, listenPort: shared.peers.port, downloadDir, stop }
   } catch (error) {
     await stop()
     throw error

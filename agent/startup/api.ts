@@ -12,7 +12,7 @@ import { endpointText } from '@skep/cli/options/values.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { Access, LOCAL_USER } from '../api/auth/access.ts'
 import type { ControlledAgent } from '../api/agent.ts'
-import { ClusterRelay } from '../api/cluster-proxy.ts'
+import { ClusterProxy } from '../api/cluster-proxy.ts'
 import type { RelaySessionOptions } from '../api/relayed-session.ts'
 import { type ControlResponse, ControlServer } from '../api/server.ts'
 import { openDevices } from './devices.ts'
@@ -21,7 +21,7 @@ import { agentMetrics, type MetricSources } from './metrics.ts'
 import type { StartupContext } from './agent.ts'
 import { type OpenRelay, openRelay } from './relay.ts'
 import type { AgentConfig } from '../options.ts'
-import { pageOrigins } from './ui-origins.ts'
+import { webUiOrigins } from './ui-origins.ts'
 import { openPort } from './ports.ts'
 import { openPushes } from '../push/open.ts'
 import { openToken } from './token.ts'
@@ -31,67 +31,67 @@ const CERTIFICATE_CHECK_MS = 60_000
 
 export type OpenControl = {
   /** The control address, as `HOST:PORT`. */
-  readonly place: string
+  readonly address: string
   /** Creates a pairing code on behalf of the local user. */
   offer(): PairingOffer
 }
 
 /** Opens the ports. Rejects if a port cannot be bound. */
 export async function openControl(
-  { config, isDefault, log, ends, cluster = null }: StartupContext,
+  { config, isDefault, log, cleanups, cluster = null }: StartupContext,
   sources: MetricSources & { readonly agent: ControlledAgent },
 ): Promise<OpenControl> {
   const { agent } = sources
   const { controlHost: host, healthHost, healthPort, dataDir } = config
   const certificate = await openTls(config, log)
-  ends.push(() => certificate?.stop())
+  cleanups.push(() => certificate?.stop())
   const metrics = agentMetrics(sources)
   const handlers: ProbeHandlers = {
     ...{ live: () => '', ready: () => '', metricsType: metrics.contentType },
     metrics: () => metrics.metrics(),
   }
   const push = await openPushes({
-    ...{ dataDir, name: config.name, log, ends, torrents: () => agent.torrentRows() },
+    ...{ dataDir, name: config.name, log, cleanups, torrents: () => agent.torrentRows() },
     ...{ contact: config.pushContact, services: config.pushServices },
   })
-  const devices = await openDevices(dataDir, log, (device) => push.revoked(device))
+  const devices = await openDevices(dataDir, log, (device) => push.onDeviceRevoked(device))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
   const control = new ControlServer({
     ...{ agent, devices, push, now: Date.now },
-    cluster: cluster === null ? null : new ClusterRelay(cluster.origins, await readToken(cluster.tokenFile)),
+    cluster: cluster === null ? null : new ClusterProxy(cluster.origins, await readToken(cluster.tokenFile)),
     access: new Access(await openToken(dataDir), names, devices),
-    reached: () => ({
-      ...pageOrigins({
-        ...{ host, port, names: config.controlNames, certified: certificate?.value.names ?? null },
+    webUiAddresses: () => ({
+      ...webUiOrigins({
+        ...{ host, port, names: config.controlNames, certificateNames: certificate?.value.names ?? null },
       }),
-      relay: relay?.place ?? null,
+      relay: relay?.pairingInfo ?? null,
     }),
-    offered: (code) => relay?.line.offer(code),
-    get: (path) => handleProbe(path, handlers),
-    secure: certificate === null ? null : (server) => enableTls(server, certificate),
-    bug: (error, command) => log.error({ err: error, command }, 'internal error in a command'),
+    onCodeIssued: (code) => relay?.client.registerCode(code),
+    handleGet: (path) => handleProbe(path, handlers),
+    enableTls: certificate === null ? null : (server) => enableTls(server, certificate),
+    onInternalError: (error, command) => log.error({ err: error, command }, 'internal error in a command'),
   })
-  const calls: Omit<RelaySessionOptions, 'secret'> = {
+  const sessionOptions: Omit<RelaySessionOptions, 'secret'> = {
     name: config.name ?? hostname(),
-    ...{ devices, now: Date.now, enter: (holder, socket) => control.enter(holder, socket, true) },
+    ...{ devices, now: Date.now, attach: (principal, socket) => control.attach(principal, socket, true) },
   }
-  const relay: OpenRelay | null = await openRelay(config, calls, log)
-  ends.push(() => relay?.line.stop())
+  const relay: OpenRelay | null = await openRelay(config, sessionOptions, log)
+  cleanups.push(() => relay?.client.stop())
   const port: number = await openPort(
     { flag: '--control-port', port: config.controlPort, isDefault: isDefault('controlPort') },
     log,
     (port) => control.listen(host, port),
   )
-  ends.push(() => control.stop())
+  cleanups.push(() => control.stop())
   if (healthPort !== null) {
     const wanted = { flag: '--health-port', port: healthPort, isDefault: false }
     const health = await openPort(wanted, log, (port) => serve(healthHost, port, handlers))
-    ends.push(() => health.close())
+    cleanups.push(() => health.close())
   }
-  const place = endpointText({ host, port })
+  const address = endpointText({ host, port })
   // Lets the CLI find the control port from the data directory alone.
-  await writeFileAtomic(join(dataDir, 'control-place'), `${place}\n`)
-  return { place, offer: () => control.offer(LOCAL_USER) }
+  await writeFileAtomic(join(dataDir, 'control-place'), `${address}\n`)
+  return { address, offer: () => control.offer(LOCAL_USER) }
 }
 
 /** Reads the cluster token that was issued for this agent. */

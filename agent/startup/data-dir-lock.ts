@@ -13,7 +13,7 @@ const BUSY = 5
  * Locks the data directory and returns a function that unlocks it, or null if another agent holds the lock.
  * Throws if the directory is not writable. It uses SQLite because Node has no file locking API.
  */
-export function lockFolder(dataDir: string): (() => void) | null {
+export function lockDataDir(dataDir: string): (() => void) | null {
   accessSync(dataDir, constants.W_OK)
   const file = new DatabaseSync(join(dataDir, 'lock'), { timeout: 0 })
   try {

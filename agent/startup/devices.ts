@@ -22,14 +22,14 @@ export async function openDevices(
   const path = join(dataDir, FILE)
   const text = await readFileIfExists(path)
   return new Devices({
-    known: text === null ? [] : readDevices(String(text), path),
+    stored: text === null ? [] : readDevices(String(text), path),
     save: (devices) =>
       writeFileAtomic(path, `${JSON.stringify(devices, null, 1)}\n`).catch(({ message }: Error) => {
         throw new CommandError('impossible', `cannot save the device list: ${message}`)
       }),
-    note(device, what) {
-      log.info({ device }, `device ${what}`)
-      if (what === 'revoked') revoked(device)
+    onChange(device, change) {
+      log.info({ device }, `device ${change}`)
+      if (change === 'revoked') revoked(device)
     },
   })
 }

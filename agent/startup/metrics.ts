@@ -63,7 +63,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
       this.set(agent.agentRow().dhtNodes ?? 0)
     },
   })
-  registry.registerMetric(dhtRefused(dht))
+  registry.registerMetric(dhtRejected(dht))
   for (const [name, help, total] of TOTALS)
     new Counter({
       ...{ name, help, registers },
@@ -84,7 +84,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
   return registry
 }
 
-function dhtRefused(dht: MetricSources['dht']): Counter {
+function dhtRejected(dht: MetricSources['dht']): Counter {
   return new Counter({
     name: 'skep_agent_dht_refused_total',
     help: 'DHT input that was rejected, by reason: malformed messages, unsolicited responses, rate-limited queries, invalid tokens, addresses more local than their sender, and evicted peers',

@@ -4,7 +4,7 @@
 import type { Logger } from '@skep/cli/log.ts'
 
 /** Thrown if a port cannot be bound. The message names the option to change. */
-export class PortTaken extends Error {}
+export class PortInUseError extends Error {}
 
 export type Port = {
   /** The flag that sets the port, such as `--control-port`. */
@@ -28,7 +28,7 @@ export async function openPort<T>(
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
     if (code !== 'EADDRINUSE' || !isDefault || port === 0)
-      throw new PortTaken(
+      throw new PortInUseError(
         code === 'EADDRINUSE'
           ? `port ${port} is already in use; choose another with ${flag}`
           : `cannot listen on port ${port}: ${message}; choose another with ${flag}`,

@@ -4,11 +4,11 @@
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
-import { keyText, readKey } from '@skep/wire/agent/agent-relay.ts'
+import { encodeKey, decodeKey } from '@skep/wire/agent/agent-relay.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
-import { newSecret, publicOf } from '@skep/wire/crypto/noise.ts'
+import { newSecret, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { openSigner } from './client-key.ts'
 import { RelayClient } from '../api/relay-connection.ts'
 import type { RelaySessionOptions } from '../api/relayed-session.ts'
@@ -17,8 +17,8 @@ import type { AgentConfig } from '../options.ts'
 
 export type OpenRelay = {
   /** The relay origin and the agent's public key, for pairing offers. */
-  readonly place: NonNullable<PairingOffer['relay']>
-  readonly line: RelayClient
+  readonly pairingInfo: NonNullable<PairingOffer['relay']>
+  readonly client: RelayClient
 }
 
 /**
@@ -27,7 +27,7 @@ export type OpenRelay = {
  */
 export async function openRelay(
   { relays, dataDir, clientKeyFile }: AgentConfig,
-  calls: Omit<RelaySessionOptions, 'secret'>,
+  sessionOptions: Omit<RelaySessionOptions, 'secret'>,
   log: Logger,
 ): Promise<OpenRelay | null> {
   if (relays.length === 0) return null
@@ -40,10 +40,10 @@ export async function openRelay(
     return (): string => (passkey === null && signer !== null ? signer.url(url) : url).replace(/^http/, 'ws')
   })
   let lastReason = ''
-  const line = new RelayClient({
-    calls: { ...calls, secret },
+  const client = new RelayClient({
+    sessionOptions: { ...sessionOptions, secret },
     urls,
-    note: (reached, reason) => {
+    onStatus: (reached, reason) => {
       if (lastReason === reason && !reached) return
       lastReason = reason
       if (reached) log.info('connected to the relay')
@@ -51,17 +51,17 @@ export async function openRelay(
     },
   })
   const { origin } = new URL(relays[0]!)
-  return { place: { origin, key: keyText(publicOf(secret)) }, line }
+  return { pairingInfo: { origin, key: encodeKey(publicKeyOf(secret)) }, client }
 }
 
 async function openSecret(path: string): Promise<Uint8Array> {
   const text = (await readFileIfExists(path))?.toString().trim()
   if (text === undefined) {
     const secret = newSecret()
-    await writeFileAtomic(path, `${keyText(secret)}\n`)
+    await writeFileAtomic(path, `${encodeKey(secret)}\n`)
     return secret
   }
-  const secret = readKey(text)
+  const secret = decodeKey(text)
   if (secret !== null) return secret
   throw new UsageError(
     `${path} contains no valid key; fix it, or delete it and pair the relayed devices again`,

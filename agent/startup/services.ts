@@ -13,15 +13,15 @@ import { BOOTSTRAP, type Dht, openDht } from '../discovery/dht/dht.ts'
 import { openClusters } from '../discovery/local/clusters.ts'
 import { openLocal } from '../discovery/local/local.ts'
 import { createDnsCache } from '../discovery/resolver.ts'
-import { newReach } from '../discovery/address-policy.ts'
+import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { openTrackers } from '../discovery/trackers/trackers.ts'
 import { openTrackerCache } from './tracker-cache.ts'
 import { TorrentRecordStore } from '../session/state/state-store.ts'
 import type { StartupContext } from './agent.ts'
 import { colocatedKeyFile } from '../options.ts'
-import { openPeers, type Peers, type PeersOptions } from '../engine/peer-manager.ts'
+import { openPeerManager, type PeerManager, type PeerManagerOptions } from '../engine/peer-manager.ts'
 import { openPort } from './ports.ts'
-import type { Shared } from '../session/context.ts'
+import type { SessionContext } from '../session/context.ts'
 import { limitConcurrency } from '../discovery/concurrency.ts'
 import { MAX_CONCURRENT_EXACT_SOURCES } from '../session/sources.ts'
 
@@ -30,9 +30,9 @@ const DHT_SAVE_MS = 30 * 60_000
 
 /** Opens the shared services. Rejects if the peer port cannot be bound. */
 export async function openSharedServices(
-  { config, isDefault, version, log, ends }: StartupContext,
+  { config, isDefault, version, log, cleanups }: StartupContext,
   boundary: Boundary,
-): Promise<Shared> {
+): Promise<SessionContext> {
   const signer =
     config.clientKeyFile === null
       ? await openSigner(colocatedKeyFile(process.env), false)
@@ -42,7 +42,7 @@ export async function openSharedServices(
   if (config.allocation === 'full' && preallocate === null)
     log.warn('--allocation full needs Linux; using sparse files')
   const disk = new Disk({ recheckAll: config.recheck === 'all', preallocate, boundary })
-  ends.push(() => disk.close())
+  cleanups.push(() => disk.close())
   const peers = await openPort(
     { flag: '--listen-port', port: config.listenPort, isDefault: isDefault('listenPort') },
     log,
@@ -50,50 +50,50 @@ export async function openSharedServices(
       listen(
         {
           ...{ disk, listenPort, version, name: config.name ?? '', encryption: config.encryption },
-          limits: { connectionsMost: config.maxConnections },
+          limits: { maxConnections: config.maxConnections },
           torrentLimits: {
-            connectionsMost: config.maxTorrentConnections,
+            maxConnections: config.maxTorrentConnections,
             uploadSlots: config.uploadSlots,
           },
         },
         config.listenHost,
       ),
   )
-  ends.push(() => peers.stop())
+  cleanups.push(() => peers.stop())
   const found = await openTrackerCache(config.dataDir, config.trackers, log)
   const names = createDnsCache({ saved: found.names, onFound: found.onName })
   const userAgent = `Skep/${version}`
   const trackers = openTrackers({
-    reach: newReach(config.trackers, undefined, names),
+    addressPolicy: newAddressPolicy(config.trackers, undefined, names),
     key: randomInt(2 ** 32 - 1),
     port: () => peers.port,
     userAgent,
     signer,
   })
-  ends.push(() => trackers.stop())
-  const local = config.lsd ? openLocal({ port: () => peers.port }) : null
-  ends.push(() => local?.stop())
+  cleanups.push(() => trackers.stop())
+  const localDiscovery = config.lsd ? openLocal({ port: () => peers.port }) : null
+  cleanups.push(() => localDiscovery?.stop())
   const clusters = config.lsd ? openClusters({ saved: found.tiers, onFound: found.onTiers }) : null
-  ends.push(() => clusters?.stop())
+  cleanups.push(() => clusters?.stop())
   return {
-    ...{ log, peers, trackers, signer, local, clusters, now: Date.now },
-    reach: newReach(config.trackers),
+    ...{ log, peers, trackers, signer, localDiscovery, clusters, now: Date.now },
+    addressPolicy: newAddressPolicy(config.trackers),
     userAgent,
     exactSourceLimit: limitConcurrency(MAX_CONCURRENT_EXACT_SOURCES),
-    dht: await startDht({ config, isDefault, version, log, ends }, peers),
-    keeping: new TorrentRecordStore(config.dataDir),
+    dht: await startDht({ config, isDefault, version, log, cleanups }, peers),
+    recordStore: new TorrentRecordStore(config.dataDir),
     extraTrackers: config.trackers,
   }
 }
 
 /** Opens the peer listener. Falls back from `::` to `0.0.0.0` on machines without IPv6. */
-async function listen(options: PeersOptions, listenHost: string): Promise<Peers> {
+async function listen(options: PeerManagerOptions, listenHost: string): Promise<PeerManager> {
   try {
-    return await openPeers({ ...options, listenHost })
+    return await openPeerManager({ ...options, listenHost })
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
     if (listenHost !== '::' || (code !== 'EAFNOSUPPORT' && code !== 'EADDRNOTAVAIL')) throw error
-    return await openPeers({ ...options, listenHost: '0.0.0.0' })
+    return await openPeerManager({ ...options, listenHost: '0.0.0.0' })
   }
 }
 
@@ -101,7 +101,7 @@ async function listen(options: PeersOptions, listenHost: string): Promise<Peers>
  * Opens the DHT, preferably on the UDP port with the same number as the peer port. Returns null if it is
  * disabled or fails to start.
  */
-async function startDht({ config, log, ends }: StartupContext, peers: Peers): Promise<Dht | null> {
+async function startDht({ config, log, cleanups }: StartupContext, peers: PeerManager): Promise<Dht | null> {
   const { dht: mode, dhtBootstrap, dhtReadOnly: readOnly, dataDir, listenHost: host } = config
   const { port } = peers
   if (mode === 'off') return null
@@ -121,10 +121,10 @@ async function startDht({ config, log, ends }: StartupContext, peers: Peers): Pr
     peers.useDht(dht)
     const save = (): Promise<void> =>
       writeFileAtomic(path, dht.save()).catch((error: Error) =>
-        log.warn({ why: error.message }, 'cannot save the DHT routing table'),
+        log.warn({ reason: error.message }, 'cannot save the DHT routing table'),
       )
     const timer = setInterval(() => void save(), DHT_SAVE_MS)
-    ends.push(async () => {
+    cleanups.push(async () => {
       clearInterval(timer)
       await save()
       await dht.close()

@@ -24,17 +24,17 @@ export type TrackerCache = Saved & {
 /** Loads the cache. `named` lists the announce URLs that the user configured. */
 export async function openTrackerCache(
   dataDir: string,
-  named: readonly string[],
+  configuredUrls: readonly string[],
   log: Logger,
 ): Promise<TrackerCache> {
   const path = join(dataDir, 'found-trackers.json')
-  const hosts = new Set(named.map((url) => hostPortOf(url)?.host))
+  const hosts = new Set(configuredUrls.map((url) => hostPortOf(url)?.host))
   const saved = await read(path).catch((): Saved => ({ names: {}, tiers: [] }))
   let writing = Promise.resolve()
   const save = (): void => {
     writing = writing
       .then(() => writeFileAtomic(path, JSON.stringify({ names: saved.names, tiers: saved.tiers })))
-      .catch((error: Error) => log.warn({ why: error.message }, 'cannot save the discovered trackers'))
+      .catch((error: Error) => log.warn({ reason: error.message }, 'cannot save the discovered trackers'))
   }
   return {
     ...saved,

@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { pageOrigins } from './ui-origins.ts'
+import { webUiOrigins } from './ui-origins.ts'
 
 test('prefers non-loopback addresses and names that the certificate covers', () => {
-  const at = (host: string, certified: string | null = null, names: string[] = []) =>
-    pageOrigins({ host, port: 5550, names, certified })
+  const at = (host: string, certificateNames: string | null = null, names: string[] = []) =>
+    webUiOrigins({ host, port: 5550, names, certificateNames })
   assert.deepEqual(at('127.0.0.1'), { origins: ['http://127.0.0.1:5550'], local: true })
   assert.deepEqual(at('192.0.2.1'), { origins: ['http://192.0.2.1:5550'], local: false })
   assert.deepEqual(at('192.0.2.1', 'DNS:nas.lan, IP Address:192.0.2.9', ['nas.lan']), {

@@ -12,22 +12,22 @@ export type ControlEndpoint = {
   /** Additional host names from `--control-names`. */
   readonly names: readonly string[]
   /** The certificate's subject alternative names, as in `Certificate.names`. Null if TLS is off. */
-  readonly certified: string | null
+  readonly certificateNames: string | null
 }
 
-export function pageOrigins({
+export function webUiOrigins({
   host,
   port,
   names,
-  certified,
+  certificateNames,
 }: ControlEndpoint): Pick<PairingOffer, 'origins' | 'local'> {
   // `::` also accepts IPv4. List those addresses first, because they are easier to type.
   const addresses = host === '::' ? [...addressesOf('0.0.0.0'), ...addressesOf('::')] : addressesOf(host)
   const outside = addresses.filter((address) => !LOOPBACK.test(address))
   const local = outside.length === 0
   const all = local ? addresses : [...outside, ...names]
-  const scheme = certified === null ? 'http' : 'https'
-  const covered = certified === null ? all : all.filter((one) => certificateCovers(certified, one))
+  const scheme = certificateNames === null ? 'http' : 'https'
+  const covered = certificateNames === null ? all : all.filter((one) => certificateCovers(certificateNames, one))
   return { origins: (covered.length > 0 ? covered : all).map((one) => `${scheme}://${one}:${port}`), local }
 }
 

@@ -33,38 +33,38 @@ function smallDisk(t: TestContext, folder: string): boolean {
 }
 
 test('pauses a download when the disk is full and resumes it automatically', async (t) => {
-  const home = newStoragePaths()
-  if (!smallDisk(t, home.folder)) return t.skip('root: needed to mount a small file system')
-  const ballast = join(home.folder, 'ballast')
-  const opened = await begin(home)
+  const paths = newStoragePaths()
+  if (!smallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
+  const ballast = join(paths.folder, 'ballast')
+  const opened = await begin(paths)
   await fetch(opened, range(0, 3))
-  const { bavail, bsize } = statfsSync(home.folder)
+  const { bavail, bsize } = statfsSync(paths.folder)
   writeFileSync(ballast, Buffer.alloc((bavail - 20) * bsize))
   const rest = fetch(opened, range(3, ALL))
-  const [reason] = await opened.heard.next('failed')
+  const [reason] = await opened.events.next('failed')
   assert.equal(reason, 'the disk is full; the download resumes automatically when space is available')
   rmSync(ballast)
-  await opened.heard.next('ready')
+  await opened.events.next('ready')
   await rest
-  assert.ok(filesOf(home.folder, CONTENTS).equals(BYTES))
+  assert.ok(filesOf(paths.folder, CONTENTS).equals(BYTES))
   await end(opened)
-  const again = await begin(home)
-  assert.deepEqual(verifiedPieces(again), range(0, ALL))
-  await end(again)
+  const reopened = await begin(paths)
+  assert.deepEqual(verifiedPieces(reopened), range(0, ALL))
+  await end(reopened)
 })
 
 test('preallocation waits until the whole file fits, and then keeps the space reserved', async (t) => {
-  const home = newStoragePaths()
-  if (!smallDisk(t, home.folder)) return t.skip('root: needed to mount a small file system')
-  const ballast = join(home.folder, 'ballast')
+  const paths = newStoragePaths()
+  if (!smallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
+  const ballast = join(paths.folder, 'ballast')
   const { path, lengthBytes } = CONTENTS.files[0]!
-  const file = join(home.folder, 'torrent', ...path)
+  const file = join(paths.folder, 'torrent', ...path)
   writeFileSync(ballast, Buffer.alloc(DISK_BYTES - lengthBytes / 2))
-  const opened = await begin(home, {}, new Disk({ preallocate: preallocator() }))
+  const opened = await begin(paths, {}, new Disk({ preallocate: preallocator() }))
   t.after(() => end(opened))
   const first = fetch(opened, [3])
   assert.match(
-    String(await Promise.race([opened.heard.next('failed'), first])),
+    String(await Promise.race([opened.events.next('failed'), first])),
     /when space is available|free some space to continue/,
   )
   assert.equal(statSync(file).blocks, 0)
@@ -75,17 +75,17 @@ test('preallocation waits until the whole file fits, and then keeps the space re
   await fetch(opened, [...range(0, 3), ...range(4, 10)])
   rmSync(ballast)
   await fetch(opened, range(10, ALL))
-  assert.ok(filesOf(home.folder, CONTENTS).equals(BYTES))
+  assert.ok(filesOf(paths.folder, CONTENTS).equals(BYTES))
 })
 
 test('skipping a file that cannot be preallocated unblocks the download', async (t) => {
-  const home = newStoragePaths()
-  if (!smallDisk(t, home.folder)) return t.skip('root: needed to mount a small file system')
-  writeFileSync(join(home.folder, 'ballast'), Buffer.alloc(DISK_BYTES - CONTENTS.files[0]!.lengthBytes / 2))
-  const opened = await begin(home, {}, new Disk({ preallocate: preallocator() }))
+  const paths = newStoragePaths()
+  if (!smallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
+  writeFileSync(join(paths.folder, 'ballast'), Buffer.alloc(DISK_BYTES - CONTENTS.files[0]!.lengthBytes / 2))
+  const opened = await begin(paths, {}, new Disk({ preallocate: preallocator() }))
   t.after(() => end(opened))
   const first = fetch(opened, [3])
-  assert.match(String(await opened.heard.next('failed')), /needs 655360 bytes more/)
+  assert.match(String(await opened.events.next('failed')), /needs 655360 bytes more/)
   await opened.store.skip(new Set([0]))
   await first
 })

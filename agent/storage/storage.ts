@@ -9,7 +9,7 @@ import type { PieceVerifier } from './io/digest.ts'
 import type { Disk, MemoryConsumer } from './io/disk.ts'
 import type { Folder } from './io/file-set.ts'
 import type { Part } from './hashing/job.ts'
-import { FileChanged } from './guard/errors.ts'
+import { FileChangedError } from './guard/errors.ts'
 import { pause } from './fs/sleep.ts'
 import { ReadBackCheck } from './io/final-check.ts'
 import type { Resume } from './io/resume.ts'
@@ -28,30 +28,30 @@ export type StoreEvents = {
    * The result of `verify`. If `ok`, the piece has been written. `sums` holds a 20-byte hash per block, if
    * requested or if the piece failed.
    */
-  verified(piece: number, ok: boolean, sums: Uint8Array | null): void
+  onVerified(piece: number, ok: boolean, hashes: Uint8Array | null): void
   /** A `load` has finished, so `lend` can be retried. */
   loaded(piece: number): void
   /** A verified piece is no longer available because its file is corrupt, truncated or unreadable. */
-  lost(piece: number, reason: string): void
+  onPieceLost(piece: number, reason: string): void
   /**
    * Disk access fails, for example because the disk is full, missing or not writable. Pending operations wait
    * until `ready`.
    */
   failed(reason: string): void
-  ready(): void
+  onDiskReady(): void
   /** Another program has changed or removed `path`. Access to it waits until the store is opened again. */
   changed(path: string): void
   /** All complete files have been read back and checked. */
-  proven(): void
+  onReadBackDone(): void
   /** Sets the maximum number of pieces that may be downloaded at once. */
-  buffers(pieces: number): void
+  setMaxPartialPieces(pieces: number): void
 }
 
 class Closed extends Error {}
 
 /** The state found when the storage was opened, and the piece verifier. */
-export type InitialStoreState = Pick<Resume, 'have' | 'partial' | 'unproven' | 'extra'> & {
-  readonly judge: PieceVerifier
+export type InitialStoreState = Pick<Resume, 'have' | 'partial' | 'unverified' | 'extra'> & {
+  readonly verifier: PieceVerifier
   /** Bitfield of the pieces that were hashed while opening, high bit first. */
   readonly hashed: Uint8Array
 }
@@ -68,12 +68,12 @@ export class Store implements MemoryConsumer {
   readonly extra: unknown
   readonly pieceLengthBytes: number
   private readonly disk: Disk
-  private readonly on: StoreEvents
+  private readonly events: StoreEvents
   private readonly files: Folder
   private readonly resumeWriter: ResumeWriter | null
   private readonly pieceBuffers: PieceBuffers
   private readonly readCache: ReadCache
-  private readonly proof: ReadBackCheck
+  private readonly readBackCheck: ReadBackCheck
   private readonly closing = new AbortController()
   /** Pieces that this process has hashed. */
   private readonly hashed: Uint8Array
@@ -87,7 +87,7 @@ export class Store implements MemoryConsumer {
     files: Folder,
     found: InitialStoreState,
     disk: Disk,
-    on: StoreEvents,
+    events: StoreEvents,
     resumeWriter: ResumeWriter | null,
   ) {
     const { contents } = files.layout
@@ -99,77 +99,77 @@ export class Store implements MemoryConsumer {
     this.extra = found.extra
     this.missing = contents.piecesCount - countSetBits(found.have)
     this.disk = disk
-    this.on = on
+    this.events = events
     this.files = files
     this.resumeWriter = resumeWriter
     const read = (piece: number, begin: number, views: readonly Uint8Array[]): Promise<void> =>
       this.read(piece * this.pieceLengthBytes + begin, views)
     const pieceBytes = (piece: number): number => files.layout.pieceBytes(piece)
-    const { judge } = found
+    const { verifier } = found
     this.pieceBuffers = new PieceBuffers(disk.slab, {
       pieceBytes,
       read,
-      digest: judge.digest,
+      digest: verifier.digest,
       write: (piece, begin, views) => this.write(piece * this.pieceLengthBytes + begin, views),
       keep: (piece, chunk, memoryChunk) => this.readCache.keep(piece, chunk, memoryChunk),
-      sum: judge.blockSum,
+      hash: verifier.blockHash,
     })
-    const unreadable = (piece: number, error: Error): void => this.lose(piece, error.message)
-    const cacheBackend = { pieceBytes, read, loaded: on.loaded, unreadable }
+    const unreadable = (piece: number, error: Error): void => this.markLost(piece, error.message)
+    const cacheBackend = { pieceBytes, read, loaded: events.loaded, unreadable }
     this.readCache = new ReadCache(disk.slab, cacheBackend, this.pieceLengthBytes)
     for (const [piece, blocks] of found.partial) this.pieceBuffers.resume(piece, blocks)
-    const proven = {
-      ...{ files, judge, pool: disk.hashing, signal: this.closing.signal },
+    const readBackOptions = {
+      ...{ files, verifier, pool: disk.hashPool, signal: this.closing.signal },
       has: (piece: number) => this.has(piece),
-      hashed: (piece: number) => hasBit(this.hashed, piece),
+      wasHashed: (piece: number) => hasBit(this.hashed, piece),
       all: disk.recheckAll,
-      wrong: (piece: number) => this.lose(piece, 'the data read back differs from the data written'),
-      changed: on.changed,
-      over: () => {
+      onHashFailure: (piece: number) => this.markLost(piece, 'the data read back differs from the data written'),
+      onFileChanged: events.changed,
+      onDone: () => {
         this.changed(SAVE_COMPLETE_MS)
-        on.proven()
+        events.onReadBackDone()
       },
     }
-    this.proof = new ReadBackCheck(proven, found.unproven)
-    disk.share(this, this.missing > 0)
+    this.readBackCheck = new ReadBackCheck(readBackOptions, found.unverified)
+    disk.register(this, this.missing > 0)
   }
 
   /** Progress of the read-back check of completed files, from 0 to 1. Null if no check is pending. */
-  get proving(): number | null {
-    return this.proof.unproven.size === 0 ? null : this.proof.share
+  get checkProgress(): number | null {
+    return this.readBackCheck.unverified.size === 0 ? null : this.readBackCheck.progress
   }
 
   /**
    * Returns the offset in `Disk.memory` for the piece's byte at `begin`. Returns -1 if memory is full; retry
    * after `Disk.onRoom`.
    */
-  place(piece: number, begin: number): number {
-    return this.pieceBuffers.place(piece, begin)
+  offsetFor(piece: number, begin: number): number {
+    return this.pieceBuffers.offsetFor(piece, begin)
   }
 
   /** Marks a block as completely received at the offset that `place` returned. */
-  filled(piece: number, begin: number): void {
-    this.pieceBuffers.filled(piece, begin)
+  onBlockReceived(piece: number, begin: number): void {
+    this.pieceBuffers.onBlockReceived(piece, begin)
   }
 
   /** Discards a partially received block that its sender will not finish. */
-  abandoned(piece: number, begin: number): void {
-    this.pieceBuffers.abandoned(piece, begin)
+  onBlockAbandoned(piece: number, begin: number): void {
+    this.pieceBuffers.onBlockAbandoned(piece, begin)
   }
 
   /** Verifies a piece whose blocks have all been received. The result arrives as a `verified` event. */
-  verify(piece: number, withSums = false): void {
-    this.pieceBuffers.verify(piece, withSums).then(
-      ({ ok, sums }) => {
+  verify(piece: number, withHashes = false): void {
+    this.pieceBuffers.verify(piece, withHashes).then(
+      ({ ok, blockHashes: hashes }) => {
         if (ok) {
           setBit(this.hashed, piece)
           this.mark(piece, true)
         }
-        if (!this.closing.signal.aborted) this.on.verified(piece, ok, sums)
+        if (!this.closing.signal.aborted) this.events.onVerified(piece, ok, hashes)
       },
       // The store was closed, or reading the piece back failed. In the second case it is downloaded again.
       () => {
-        if (!this.closing.signal.aborted) this.on.verified(piece, false, null)
+        if (!this.closing.signal.aborted) this.events.onVerified(piece, false, null)
       },
     )
   }
@@ -198,17 +198,17 @@ export class Store implements MemoryConsumer {
    * Returns the 32-byte leaf hashes (BEP 52) of the first `lengthBytes` of a stored piece. Rejects if its
    * files cannot be opened.
    */
-  leaves(piece: number, lengthBytes: number): Promise<Uint8Array> {
+  leafHashes(piece: number, lengthBytes: number): Promise<Uint8Array> {
     const work = (parts: readonly Part[]): Promise<Uint8Array> =>
-      this.disk.hashing.hash({ parts, pieceLengthBytes: LEAF_BYTES, sums: 'tree' })
+      this.disk.hashPool.hash({ parts, pieceLengthBytes: LEAF_BYTES, kind: 'merkle' })
     return this.files.open(piece * this.pieceLengthBytes, lengthBytes, work)
   }
 
-  buffers(pieces: number): void {
-    this.on.buffers(pieces)
+  setMaxPartialPieces(pieces: number): void {
+    this.events.setMaxPartialPieces(pieces)
   }
 
-  room(): void {
+  onMemoryAvailable(): void {
     this.readCache.retry()
   }
 
@@ -218,16 +218,16 @@ export class Store implements MemoryConsumer {
    * partly applied.
    */
   async skip(files: ReadonlySet<number>): Promise<void> {
-    const back = await this.files.skip(files, (piece) => this.has(piece) || this.pieceBuffers.knows(piece))
+    const restored = await this.files.skip(files, (piece) => this.has(piece) || this.pieceBuffers.isInProgress(piece))
     await this.save()
-    if (this.files.aside.size === 0) await this.files.quietly(() => this.files.guard.deletePartsFile())
-    this.proof.back(back)
+    if (this.files.skipped.size === 0) await this.files.withWritesPaused(() => this.files.guard.deletePartsFile())
+    this.readBackCheck.onFilesUnskipped(restored)
   }
 
   /** Checks up to `limit` files for changes by other programs. See `FileGuard.scan` for the result. */
   async scan(limit: number): Promise<number> {
     const { checked, changed } = await this.files.guard.scan(limit)
-    if (changed !== null && !this.closing.signal.aborted) this.on.changed(changed)
+    if (changed !== null && !this.closing.signal.aborted) this.events.changed(changed)
     return checked
   }
 
@@ -245,9 +245,9 @@ export class Store implements MemoryConsumer {
   async close(): Promise<void> {
     this.closing.abort()
     this.files.guard.stop()
-    this.disk.leave(this)
-    await this.pieceBuffers.rest()
-    await this.proof.rest()
+    this.disk.unregister(this)
+    await this.pieceBuffers.whenIdle()
+    await this.readBackCheck.whenIdle()
     await this.saveAndRelease().catch(() => {})
     if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
     this.readCache.clear(null)
@@ -270,19 +270,19 @@ export class Store implements MemoryConsumer {
 
   private mark(piece: number, present: boolean): void {
     if (this.has(piece) === present) return
-    if (present) this.proof.written(piece)
-    else this.proof.lost(piece)
+    if (present) this.readBackCheck.onPieceWritten(piece)
+    else this.readBackCheck.onPieceLost(piece)
     this.have[piece >> 3]! ^= 0x80 >> (piece & 7)
     this.missing += present ? -1 : 1
-    if (!this.closing.signal.aborted) this.disk.share(this, this.missing > 0)
+    if (!this.closing.signal.aborted) this.disk.register(this, this.missing > 0)
     this.changed(this.missing === 0 ? SAVE_COMPLETE_MS : SAVE_MS)
   }
 
-  private lose(piece: number, reason: string): void {
+  private markLost(piece: number, reason: string): void {
     this.readCache.clear(piece)
     if (this.closing.signal.aborted || !this.has(piece)) return
     this.mark(piece, false)
-    this.on.lost(piece, reason)
+    this.events.onPieceLost(piece, reason)
   }
 
   /** Writes the bytes, retrying indefinitely after disk errors. Throws only if the store is closed. */
@@ -297,13 +297,13 @@ export class Store implements MemoryConsumer {
   private read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     return this.persist(
       () => this.files.read(offsetBytes, views),
-      async (error) => error instanceof FileChanged || !(await this.files.guard.isRootThere()),
+      async (error) => error instanceof FileChangedError || !(await this.files.guard.rootExists()),
     )
   }
 
   private async persist(
     work: () => Promise<void>,
-    waits: (error: Error) => boolean | Promise<boolean>,
+    shouldWait: (error: Error) => boolean | Promise<boolean>,
   ): Promise<void> {
     let waiting = false
     try {
@@ -313,14 +313,14 @@ export class Store implements MemoryConsumer {
           (reason: Error) => reason,
         )
         if (error === null) return
-        if (!(await waits(error))) throw error
-        if (error instanceof FileChanged && !this.closing.signal.aborted) this.on.changed(error.path)
-        if (!waiting && this.retrying++ === 0) this.on.failed(describe(error))
+        if (!(await shouldWait(error))) throw error
+        if (error instanceof FileChangedError && !this.closing.signal.aborted) this.events.changed(error.path)
+        if (!waiting && this.retrying++ === 0) this.events.failed(describe(error))
         waiting = true
         if (!(await pause(RETRY_MS, this.closing.signal))) throw new Closed('the torrent was closed during a disk error')
       }
     } finally {
-      if (waiting && --this.retrying === 0 && !this.closing.signal.aborted) this.on.ready()
+      if (waiting && --this.retrying === 0 && !this.closing.signal.aborted) this.events.onDiskReady()
     }
   }
 
@@ -343,15 +343,15 @@ export class Store implements MemoryConsumer {
     if (this.resumeWriter === null) return
     const { files, pieceBuffers: arrivals } = this
     const { guard } = files
-    const partial = await arrivals.settle(this.retrying === 0).catch(() => arrivals.settle(false))
+    const partial = await arrivals.flushPartialPieces(this.retrying === 0).catch(() => arrivals.flushPartialPieces(false))
     await guard.settle()
     // A file that is written from here on no longer matches its saved mark, so the next start hashes it.
     // The same goes for all files if a co-writer may have added pieces that this torrent lacks.
     const mayLag = guard.ledger.coWriters.size > 0 && this.missing > 0
     const marks = guard.marks.map((mark) => (mayLag ? null : mark))
     const have = Uint8Array.from(this.have)
-    const unproven = new Set(this.proof.unproven)
-    const aside = new Set(files.aside)
+    const unverified = new Set(this.readBackCheck.unverified)
+    const skipped = new Set(files.skipped)
     const written = [...files.dirty]
     files.dirty.clear()
     try {
@@ -366,9 +366,9 @@ export class Store implements MemoryConsumer {
       have,
       partial,
       marks,
-      aside,
+      skipped,
       names: new Map(),
-      unproven,
+      unverified,
       extra: this.resumeWriter.extra(),
     })
   }

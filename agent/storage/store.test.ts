@@ -20,25 +20,25 @@ for (const [name, lengths, pieceLength, memory] of [
     const folder = newFolder()
     const bytes = random.bytes(lengths.reduce<number>((sum, l) => sum + Number(`${l}`.replace('~', '')), 0))
     const contents = torrent(lengths, pieceLength, bytes)
-    const disk = new Disk({ memoryBytes: memory, openFilesMost: 2 })
+    const disk = new Disk({ memoryBytes: memory, maxOpenFiles: 2 })
     const events = recordStoreEvents()
     const store = await openStore(contents, folder, disk, events)
     for (let piece = 0; piece < contents.piecesCount; piece++) {
-      const whole = bytes.subarray(piece * pieceLength, (piece + 1) * pieceLength)
-      const begins = Array.from({ length: Math.ceil(whole.length / BLOCK) }, (_, i) => i * BLOCK)
+      const pieceData = bytes.subarray(piece * pieceLength, (piece + 1) * pieceLength)
+      const begins = Array.from({ length: Math.ceil(pieceData.length / BLOCK) }, (_, i) => i * BLOCK)
       for (const begin of random.shuffle(begins))
-        await send(disk, store, piece, begin, whole.subarray(begin, begin + BLOCK))
+        await send(disk, store, piece, begin, pieceData.subarray(begin, begin + BLOCK))
       store.verify(piece)
       assert.deepEqual(await events.next('verified'), [piece, true, null])
     }
     assert.ok(filesOf(folder, contents).equals(bytes))
     for (let i = 0; i < 50; i++) {
       const piece = random.below(contents.piecesCount)
-      const whole = bytes.subarray(piece * pieceLength, (piece + 1) * pieceLength)
-      const begin = random.below(whole.length)
-      const length = Math.min(BLOCK, whole.length - begin)
-      const got = await read(disk, store, events, piece, begin, length)
-      assert.ok(got.equals(whole.subarray(begin, begin + length)), `piece ${piece} from ${begin}`)
+      const pieceData = bytes.subarray(piece * pieceLength, (piece + 1) * pieceLength)
+      const begin = random.below(pieceData.length)
+      const length = Math.min(BLOCK, pieceData.length - begin)
+      const actual = await read(disk, store, events, piece, begin, length)
+      assert.ok(actual.equals(pieceData.subarray(begin, begin + length)), `piece ${piece} from ${begin}`)
     }
     await store.close()
     await disk.close()
@@ -53,19 +53,19 @@ test('does not write a corrupt piece, and its block hashes identify the bad bloc
   const store = await openStore(contents, folder, disk, events)
   const tries = [Uint8Array.from(bytes), bytes]
   tries[0]![BLOCK + 5]! ^= 1
-  const sums: Uint8Array[] = []
-  for (const [i, whole] of tries.entries()) {
-    for (let begin = 0; begin < whole.length; begin += BLOCK)
-      await send(disk, store, 0, begin, whole.subarray(begin, begin + BLOCK))
+  const hashes: Uint8Array[] = []
+  for (const [i, pieceData] of tries.entries()) {
+    for (let begin = 0; begin < pieceData.length; begin += BLOCK)
+      await send(disk, store, 0, begin, pieceData.subarray(begin, begin + BLOCK))
     if (i === 1) assert.throws(() => statSync(join(folder, 'torrent/in/0')), /ENOENT/)
     store.verify(0, true)
-    const [piece, ok, some] = await events.next('verified')
+    const [piece, ok, failedHashes] = await events.next('verified')
     assert.deepEqual([piece, ok], [0, i === 1])
-    sums.push(some!)
+    hashes.push(failedHashes!)
   }
   const differ = [0, 1, 2, 3].filter(
     (b) =>
-      Buffer.compare(sums[0]!.subarray(b * 20, b * 20 + 20), sums[1]!.subarray(b * 20, b * 20 + 20)) !== 0,
+      Buffer.compare(hashes[0]!.subarray(b * 20, b * 20 + 20), hashes[1]!.subarray(b * 20, b * 20 + 20)) !== 0,
   )
   assert.deepEqual(differ, [1])
   await store.close()

@@ -59,7 +59,7 @@ export async function loadData(contents: Contents, disk: Disk, options: DataOpti
     layout: new Layout(contents),
     ledger,
     disk,
-    judge: createPieceVerifier(contents, options.roots ?? null, disk.company),
+    verifier: createPieceVerifier(contents, options.roots ?? null, disk.hashBatcher),
     // Resume data describes the files at the ledger's paths, so it is worthless without a ledger.
     saved: stateFile !== undefined && ledger.placed ? await loadResume(contents, stateFile) : null,
     async save(state) {
@@ -74,7 +74,7 @@ export async function loadData(contents: Contents, disk: Disk, options: DataOpti
 }
 
 /** Returns a store without files or pieces, for a torrent that must get its piece hashes from peers first. */
-async function openIdle({ layout, ledger, disk, judge }: TorrentData, on: StoreEvents): Promise<Store> {
+async function openIdle({ layout, ledger, disk, verifier }: TorrentData, events: StoreEvents): Promise<Store> {
   const { registry, handles } = disk
   const rootId = (await directoryId(ledger.root)) ?? ''
   const guard = new FileGuard({ ledger, registry, handles, rootId, marks: ledger.files.map(() => null) })
@@ -83,12 +83,12 @@ async function openIdle({ layout, ledger, disk, judge }: TorrentData, on: StoreE
     have: none(),
     hashed: none(),
     partial: new Map(),
-    unproven: new Set<number>(),
+    unverified: new Set<number>(),
     extra: null,
-    judge,
+    verifier,
   }
-  on.failed('waiting for peers to send the piece hashes that are needed to check the existing files')
-  return new Store(new Folder(layout, disk, guard), found, disk, on, null)
+  events.failed('waiting for peers to send the piece hashes that are needed to check the existing files')
+  return new Store(new Folder(layout, disk, guard), found, disk, events, null)
 }
 
 /**
@@ -99,12 +99,12 @@ export async function openStore(
   contents: Contents,
   root: string,
   disk: Disk,
-  on: StoreEvents,
+  events: StoreEvents,
   options: StoreOptions = {},
 ): Promise<Store> {
   const data = await loadData(contents, disk, options)
-  const { layout, ledger, judge, saved } = data
-  if (await awaitsHashes(data, root, options)) return await openIdle(data, on)
+  const { layout, ledger, verifier, saved } = data
+  if (await awaitsHashes(data, root, options)) return await openIdle(data, events)
   const { states, have, hashed, partial } = await placeFiles(data, root, options)
   const rootId = (await directoryId(root)) ?? ''
   // An unchanged file keeps its saved mark, so that a new hard link does not become the baseline.
@@ -115,7 +115,7 @@ export async function openStore(
   for (const [file, state] of states.entries())
     if (state !== null && isWritable(ledger.files[file]!.role)) ledger.written.set(file, state)
   if (options.onConflict !== undefined) guard.onConflict = options.onConflict
-  const files = new Folder(layout, disk, guard, saved?.aside)
+  const files = new Folder(layout, disk, guard, saved?.skipped)
   try {
     for (const [file, { lengthBytes, padding }] of contents.files.entries())
       if (lengthBytes === 0 && !padding && marks[file] === null)
@@ -124,13 +124,13 @@ export async function openStore(
     await files.close()
     throw error
   }
-  const unproven = new Set(
-    saved?.unproven.values().filter((file) => marks[file] === saved.marks[file] && marks[file] !== null),
+  const unverified = new Set(
+    saved?.unverified.values().filter((file) => marks[file] === saved.marks[file] && marks[file] !== null),
   )
-  const found = { have, partial, hashed, unproven, extra: saved?.extra, judge }
-  const keeper =
+  const found = { have, partial, hashed, unverified, extra: saved?.extra, verifier }
+  const resumeWriter =
     options.stateFile === undefined ? null : { extra: options.extra ?? (() => null), write: data.save }
-  const store = new Store(files, found, disk, on, keeper)
+  const store = new Store(files, found, disk, events, resumeWriter)
   const isCurrent =
     saved !== null &&
     Buffer.compare(saved.have, have) === 0 &&

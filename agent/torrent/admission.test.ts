@@ -7,7 +7,7 @@ import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
 import { step } from './step.ts'
 import { newTorrent, type Torrent } from './state/torrent.ts'
 
-type End = { readonly torrent: Torrent; readonly closed: PeerNumber[]; hear(event: TorrentEvent): void }
+type End = { readonly torrent: Torrent; readonly closed: PeerNumber[]; handleEvent(event: TorrentEvent): void }
 
 /** Creates one side. Both sides share `clock`. */
 function newEnd(id: number, clock: { nowMs: number }): End {
@@ -16,44 +16,44 @@ function newEnd(id: number, clock: { nowMs: number }): End {
     get: (_, name) => (name === 'disconnect' ? (peer: PeerNumber) => closed.push(peer) : () => {}),
   })
   const torrent = newTorrent(contentsOf(4, 65_536), null, () => 0.5, { peerId: new Uint8Array(20).fill(id) })
-  return { torrent, closed, hear: (event) => step(torrent, event, clock.nowMs, effects) }
+  return { torrent, closed, handleEvent: (event) => step(torrent, event, clock.nowMs, effects) }
 }
 
 /** Returns which of connections 1 and 2 each side still has after 20 seconds. */
-function survivors(dialledByA: readonly [boolean, boolean], firstAtB: 1 | 2, busy: boolean): number[][] {
+function survivors(dialedByA: readonly [boolean, boolean], firstAtB: 1 | 2, busy: boolean): number[][] {
   const clock = { nowMs: 1000 }
   const [a, b] = [newEnd(1, clock), newEnd(2, clock)]
   const meet = (end: End, peer: 1 | 2): void => {
     const id = end === a ? 2 : 1
-    const incoming = dialledByA[peer - 1] !== (end === a)
+    const incoming = dialedByA[peer - 1] !== (end === a)
     const endpoint = { address: `10.0.0.${id}`, port: 6881, incoming }
     const peerId = new Uint8Array(20).fill(id)
-    end.hear({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
+    end.handleEvent({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
   }
   meet(a, 1)
   meet(b, firstAtB)
   // A has sent a block that B has not received yet.
-  if (busy) a.hear({ kind: 'served', peer: 1, blocks: 1, bytes: 16_384 })
+  if (busy) a.handleEvent({ kind: 'served', peer: 1, blocks: 1, bytes: 16_384 })
   meet(a, 2)
   meet(b, firstAtB === 1 ? 2 : 1)
   for (let second = 0; second < 20; second++, clock.nowMs += 1000) {
-    for (const peer of a.closed.splice(0)) b.hear({ kind: 'disconnected', peer })
-    for (const peer of b.closed.splice(0)) a.hear({ kind: 'disconnected', peer })
-    for (const end of [a, b]) end.hear({ kind: 'tick' })
+    for (const peer of a.closed.splice(0)) b.handleEvent({ kind: 'disconnected', peer })
+    for (const peer of b.closed.splice(0)) a.handleEvent({ kind: 'disconnected', peer })
+    for (const end of [a, b]) end.handleEvent({ kind: 'tick' })
   }
   return [a, b].map(({ torrent }) => [...torrent.peers.keys()])
 }
 
 test('both sides keep the same one of two duplicate connections', () => {
-  for (const firstDialledByA of [true, false])
-    for (const secondDialledByA of [true, false])
+  for (const firstDialedByA of [true, false])
+    for (const secondDialedByA of [true, false])
       for (const firstAtB of [1, 2] as const)
         for (const busy of [true, false]) {
-          const dialled = [firstDialledByA, secondDialledByA] as const
-          const [atA, atB] = survivors(dialled, firstAtB, busy)
-          const which = `dialled by A: ${dialled}, first at B: ${firstAtB}, busy: ${busy}`
-          assert.equal(atA!.length, 1, which)
-          assert.deepEqual(atA, atB, which)
+          const dialed = [firstDialedByA, secondDialedByA] as const
+          const [atA, atB] = survivors(dialed, firstAtB, busy)
+          const label = `dialled by A: ${dialed}, first at B: ${firstAtB}, busy: ${busy}`
+          assert.equal(atA!.length, 1, label)
+          assert.deepEqual(atA, atB, label)
         }
 })
 
@@ -62,9 +62,9 @@ test('allows at most two connections with the same peer ID, and then keeps the f
   const end = newEnd(1, clock)
   const same = { port: 6881, incoming: true, peerId: new Uint8Array(20).fill(2), fast: true, extended: true }
   for (let peer = 1; peer <= 9; peer++)
-    end.hear({ kind: 'connected', peer, address: `10.0.0.${peer}`, ...same })
+    end.handleEvent({ kind: 'connected', peer, address: `10.0.0.${peer}`, ...same })
   assert.equal(end.torrent.peers.size, 2)
   clock.nowMs += 6000
-  end.hear({ kind: 'tick' })
+  end.handleEvent({ kind: 'tick' })
   assert.deepEqual([...end.torrent.peers.keys()], [1])
 })

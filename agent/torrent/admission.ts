@@ -34,13 +34,13 @@ export function connected(t: Torrent, info: PeerInfo, effects: Effects): void {
   }
   t.peers.set(peer.number, peer)
   if (!peer.incoming) t.candidates.connected(peer.address, peer.port, peer.number)
-  effects.greet(peer.number)
+  effects.sendBitfield(peer.number)
 }
 
 /** Returns the reason to reject the peer, or null to accept it. May disconnect another peer to make space. */
 function rejectionReason(t: Torrent, peer: Peer, effects: Effects): string | null {
   if (peer.peerId === t.peerId) {
-    t.candidates.forget(peer.address, peer.port)
+    t.candidates.markAsSelf(peer.address, peer.port)
     return 'connected to self'
   }
   if (peer.rank === 'banned' || t.candidates.isBanned(peer.address)) return 'is banned'
@@ -48,12 +48,12 @@ function rejectionReason(t: Torrent, peer: Peer, effects: Effects): string | nul
   if (duplicate !== undefined) {
     // The side with the greater peer ID decides. If both did, each could close the connection that the other
     // keeps.
-    if (t.peerId < peer.peerId && another === undefined) peer.twin = duplicate.number
+    if (t.peerId < peer.peerId && another === undefined) peer.duplicateOf = duplicate.number
     else if (!replaces(t, peer, duplicate)) {
       if (!peer.incoming) listensAt(t, duplicate, peer.port)
       return 'already connected'
     } else dropPeer(t, duplicate, 'duplicate connection', effects)
-  } else if (t.peers.size >= t.settings.connectionsMost) {
+  } else if (t.peers.size >= t.settings.maxConnections) {
     const idle = idlest(t) ?? overrepresentedPeer(t, peer)
     if (idle !== null) dropPeer(t, idle, 'evicted for a new peer', effects)
     else if (peer.rank !== 'pinned') return 'connection limit reached'
@@ -79,9 +79,9 @@ function replaces(t: Torrent, peer: Peer, duplicate: Peer): boolean {
 /** Resolves duplicate connections that the remote side has not closed in time. */
 export function resolveDuplicates(t: Torrent, effects: Effects): void {
   for (const peer of t.peers.values()) {
-    if (peer.twin === 0 || t.nowMs - peer.connectedMs < DUPLICATE_GRACE_MS) continue
-    const duplicate = t.peers.get(peer.twin)
-    peer.twin = 0
+    if (peer.duplicateOf === 0 || t.nowMs - peer.connectedMs < DUPLICATE_GRACE_MS) continue
+    const duplicate = t.peers.get(peer.duplicateOf)
+    peer.duplicateOf = 0
     if (duplicate !== undefined)
       dropPeer(t, replaces(t, peer, duplicate) ? duplicate : peer, 'duplicate connection', effects)
   }
@@ -100,7 +100,7 @@ function idlest(t: Torrent): Peer | null {
 
 /** Scores how likely an idle peer is to transfer data later. */
 const potentialOf = (peer: Peer): number =>
-  Number(peer.interesting && !peer.snubbed) + Number(peer.interested)
+  Number(peer.amInterested && !peer.snubbed) + Number(peer.peerInterested)
 
 /**
  * Shares slots fairly between addresses. Returns the slowest peer of the address with the most connections,
@@ -131,7 +131,7 @@ export function disconnected(t: Torrent, peer: Peer, effects: Effects): void {
   t.peers.delete(peer.number)
   releaseRequests(t, peer, null)
   removeAvailability(t, peer)
-  t.candidates.left(peer.number)
+  t.candidates.forgetPexStats(peer.number)
   const useless = peer.downBytes + peer.upBytes === 0
   const seeder = peer.pieces === t.contents.piecesCount
   const [duplicate] = duplicatesOf(t, peer)
@@ -139,7 +139,7 @@ export function disconnected(t: Torrent, peer: Peer, effects: Effects): void {
     duplicate.port = peer.port
     t.candidates.connected(peer.address, peer.port, duplicate.number)
   } else if (peer.port !== 0) t.candidates.disconnected(peer, seeder, useless, t.nowMs)
-  if (!peer.choked) fillSlots(t, effects)
+  if (!peer.amChoking) fillSlots(t, effects)
 }
 
 /** Records the listen port of an incoming peer, so that it can be dialed and shared by PEX (BEP 11). */
@@ -153,7 +153,7 @@ export function listensAt(t: Torrent, peer: Peer, port: number): void {
 export function dial(t: Torrent, effects: Effects): void {
   if (t.paused) return
   let freeSlots =
-    Math.ceil(t.settings.connectionsMost * OUTGOING_SHARE) - t.peers.size - t.candidates.dialling
+    Math.ceil(t.settings.maxConnections * OUTGOING_SHARE) - t.peers.size - t.candidates.dialing
   if (freeSlots <= 0 && t.nowMs - t.replacedMs >= REPLACE_MS && idlest(t) !== null) {
     t.replacedMs = t.nowMs
     freeSlots = 1
@@ -173,7 +173,7 @@ export function dropUseless(t: Torrent, peer: Peer, effects: Effects): void {
   if (!t.complete || peer.rank === 'pinned') return
   // In a torrent without pieces everybody has all of them, even a peer that still needs the metadata.
   const full = peer.pieces > 0 && peer.pieces === t.contents.piecesCount
-  if (full || (peer.uploadOnly && !peer.interested)) dropPeer(t, peer, 'neither side is interested', effects)
+  if (full || (peer.uploadOnly && !peer.peerInterested)) dropPeer(t, peer, 'neither side is interested', effects)
 }
 
 /** Applies a user-assigned rank to an address. */
@@ -181,7 +181,7 @@ export function rank(t: Torrent, address: string, to: Rank, effects: Effects): v
   if (to === 'normal') t.ranks.delete(address)
   else t.ranks.set(address, to)
   if (to === 'banned') t.candidates.ban(address)
-  else t.candidates.pardon(address)
+  else t.candidates.unban(address)
   for (const peer of t.peers.values()) {
     if (peer.address !== address) continue
     peer.rank = to

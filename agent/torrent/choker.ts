@@ -16,17 +16,17 @@ const NEW_PEER_MS = 60_000
 const NEW_PEER_WEIGHT = 3
 
 function unchoke(t: Torrent, peer: Peer, effects: Effects): void {
-  if (!peer.choked) return
-  peer.choked = false
+  if (!peer.amChoking) return
+  peer.amChoking = false
   suggestFirst(t, peer, effects)
   effects.unchoke(peer.number)
 }
 
 /** Chokes a peer and drops its queued requests. */
 export function choke(peer: Peer, effects: Effects): void {
-  if (peer.choked) return
-  peer.choked = true
-  peer.serving = 0
+  if (peer.amChoking) return
+  peer.amChoking = true
+  peer.queuedUploads = 0
   effects.choke(peer.number)
 }
 
@@ -35,11 +35,11 @@ export function fillSlots(t: Torrent, effects: Effects): void {
   if (t.paused) return
   let free = t.settings.uploadSlots
   for (const peer of t.peers.values())
-    if (peer.interested && peer.rank === 'pinned') unchoke(t, peer, effects)
-    else if (peer.interested && !peer.choked) free--
+    if (peer.peerInterested && peer.rank === 'pinned') unchoke(t, peer, effects)
+    else if (peer.peerInterested && !peer.amChoking) free--
   if (free <= 0) return
   for (const peer of t.peers.values())
-    if (peer.interested && peer.choked) {
+    if (peer.peerInterested && peer.amChoking) {
       unchoke(t, peer, effects)
       if (--free === 0) return
     }
@@ -53,10 +53,10 @@ export function rechoke(t: Torrent, effects: Effects): void {
   const interestedPeers: Peer[] = []
   for (const peer of t.peers.values()) {
     measure(peer, seconds, t.complete)
-    peer.nuisance = 0
-    if (peer.interested && peer.rank !== 'pinned') interestedPeers.push(peer)
+    peer.floodCost = 0
+    if (peer.peerInterested && peer.rank !== 'pinned') interestedPeers.push(peer)
   }
-  interestedPeers.sort((a, b) => b.merit - a.merit)
+  interestedPeers.sort((a, b) => b.chokeScore - a.chokeScore)
   const contested = interestedPeers.length > t.settings.uploadSlots
   const unchoked = new Set(interestedPeers.slice(0, t.settings.uploadSlots - Number(contested)))
   if (contested) unchoked.add(pickOptimistic(t, interestedPeers, unchoked))
@@ -72,12 +72,12 @@ export function rechoke(t: Torrent, effects: Effects): void {
 function measure(peer: Peer, seconds: number, complete: boolean): void {
   const bytes = complete ? peer.upBytes : peer.downBytes
   // The counter switches from download to upload on completion, so it may be below the previous mark.
-  const rate = Math.max(0, bytes - peer.roundMark) / seconds
-  peer.roundMark = bytes
+  const rate = Math.max(0, bytes - peer.lastRoundBytes) / seconds
+  peer.lastRoundBytes = bytes
   peer.roundRate = (peer.roundRate + rate) / 2
   // A snubbing peer ranks last and normally gets a slot only by optimistic unchoke.
   const snubbed = peer.snubbed && !complete
-  peer.merit = (peer.rank === 'boosted' ? Number.MAX_SAFE_INTEGER : 0) + (snubbed ? -1 : peer.roundRate)
+  peer.chokeScore = (peer.rank === 'boosted' ? Number.MAX_SAFE_INTEGER : 0) + (snubbed ? -1 : peer.roundRate)
 }
 
 /**
@@ -87,7 +87,7 @@ function measure(peer: Peer, seconds: number, complete: boolean): void {
 function pickOptimistic(t: Torrent, interestedPeers: readonly Peer[], unchoked: ReadonlySet<Peer>): Peer {
   const now = t.peers.get(t.optimistic)
   t.optimisticRounds++
-  if (now?.interested && !unchoked.has(now) && t.optimisticRounds < OPTIMISTIC_ROUNDS) return now
+  if (now?.peerInterested && !unchoked.has(now) && t.optimisticRounds < OPTIMISTIC_ROUNDS) return now
   t.optimisticRounds = 0
   const weight = (peer: Peer): number =>
     unchoked.has(peer) ? 0 : t.nowMs - peer.connectedMs < NEW_PEER_MS ? NEW_PEER_WEIGHT : 1

@@ -15,33 +15,33 @@ const MAX_SCAN = 256
 
 /** Sends the initial suggestions to a peer that is about to be unchoked. */
 export function suggestFirst(t: Torrent, peer: Peer, effects: Effects): void {
-  if (!t.seeding || !peer.fast || peer.bits === null) return
+  if (!t.seeding || !peer.fast || peer.bitfield === null) return
   const { piecesCount } = t.contents
-  const next = t.spread === null ? Math.floor(t.random() * piecesCount) : 0
-  t.spread ??= { given: new Uint8Array(bytesOfBits(piecesCount)), left: piecesCount, next }
-  for (let i = 0; i < SUGGESTED; i++) suggestOne(t, t.spread, peer, effects)
+  const next = t.initialSeeding === null ? Math.floor(t.random() * piecesCount) : 0
+  t.initialSeeding ??= { given: new Uint8Array(bytesOfBits(piecesCount)), left: piecesCount, next }
+  for (let i = 0; i < SUGGESTED; i++) suggestOne(t, t.initialSeeding, peer, effects)
 }
 
 /** Records that a peer requested a piece's first block, and suggests another piece. */
-export function givenTo(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
-  const { spread } = t
-  if (spread === null || spread.left === 0) return
-  give(spread, piece)
-  if (peer.fast) suggestOne(t, spread, peer, effects)
+export function recordUpload(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
+  const { initialSeeding: state } = t
+  if (state === null || state.left === 0) return
+  markDistributed(state, piece)
+  if (peer.fast) suggestOne(t, state, peer, effects)
 }
 
-function give(spread: Spread, piece: number): void {
-  if (hasBit(spread.given, piece)) return
-  setBit(spread.given, piece)
-  spread.left--
+function markDistributed(state: Spread, piece: number): void {
+  if (hasBit(state.given, piece)) return
+  setBit(state.given, piece)
+  state.left--
 }
 
-function suggestOne(t: Torrent, spread: Spread, peer: Peer, effects: Effects): void {
-  for (let scanned = 0; scanned < MAX_SCAN && spread.left > 0; scanned++) {
-    const piece = spread.next
-    spread.next = (piece + 1) % t.contents.piecesCount
-    if (hasBit(spread.given, piece)) continue
-    if (isElsewhere(t, piece)) give(spread, piece)
+function suggestOne(t: Torrent, state: Spread, peer: Peer, effects: Effects): void {
+  for (let scanned = 0; scanned < MAX_SCAN && state.left > 0; scanned++) {
+    const piece = state.next
+    state.next = (piece + 1) % t.contents.piecesCount
+    if (hasBit(state.given, piece)) continue
+    if (isDistributed(t, piece)) markDistributed(state, piece)
     else {
       effects.suggest(peer.number, piece)
       return
@@ -49,7 +49,7 @@ function suggestOne(t: Torrent, spread: Spread, peer: Peer, effects: Effects): v
   }
 }
 
-function isElsewhere(t: Torrent, piece: number): boolean {
-  for (const { bits } of t.peers.values()) if (bits !== null && hasBit(bits, piece)) return true
+function isDistributed(t: Torrent, piece: number): boolean {
+  for (const { bitfield } of t.peers.values()) if (bitfield !== null && hasBit(bitfield, piece)) return true
   return false
 }

@@ -10,24 +10,24 @@ import { step } from './step.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Transfers the peers, which keep their numbers. `m` must not receive any more events. */
-export function transferPeers(m: Metadata, t: Torrent, nowMs: number, effects: Effects): void {
-  t.candidates.inherit(m.candidates)
+export function transferPeers(metadata: Metadata, t: Torrent, nowMs: number, effects: Effects): void {
+  t.candidates.inherit(metadata.candidates)
   // The first message has already been sent, so announce our pieces with `have` instead of a bitfield.
-  const replayEffects = { ...effects, greet: (peer: PeerNumber) => sendAllHaves(t, peer, effects) }
-  for (const { greeting, introduced, bits, choking, interested } of m.peers.values()) {
-    const { peer, incoming, address, port } = greeting
+  const replayEffects = { ...effects, sendBitfield: (peer: PeerNumber) => sendAllHaves(t, peer, effects) }
+  for (const { info, extendedHandshake, bits, peerChoking, interested } of metadata.peers.values()) {
+    const { peer, incoming, address, port } = info
     if (!incoming && !t.candidates.knows(address, port)) {
       effects.disconnect(peer, 'was not found by a tracker, and the torrent is private')
       continue
     }
-    step(t, { kind: 'connected', ...greeting }, nowMs, replayEffects)
-    if (introduced !== null) step(t, introduced, nowMs, effects)
+    step(t, { kind: 'connected', ...info }, nowMs, replayEffects)
+    if (extendedHandshake !== null) step(t, extendedHandshake, nowMs, effects)
     if (bits === null) step(t, { kind: 'have-all', peer }, nowMs, effects)
     else step(t, { kind: 'bitfield', peer, bits: resizeBitfield(bits, t.contents) }, nowMs, effects)
     if (interested) step(t, { kind: 'interested', peer }, nowMs, effects)
-    if (!choking) step(t, { kind: 'unchoke', peer }, nowMs, effects)
+    if (!peerChoking) step(t, { kind: 'unchoke', peer }, nowMs, effects)
   }
-  m.peers.clear()
+  metadata.peers.clear()
 }
 
 /**

@@ -34,29 +34,29 @@ export type MetadataEvent =
   | TorrentEvent
   | { readonly kind: 'metadata'; readonly peer: PeerNumber; readonly message: MetadataMessage }
 
-export type MetadataEffects = Pick<Effects, 'greet' | 'connect' | 'disconnect'> & {
+export type MetadataEffects = Pick<Effects, 'sendBitfield' | 'connect' | 'disconnect'> & {
   askMetadata(peer: PeerNumber, part: number): void
   /**
    * Delivers the verified info dictionary. Keep feeding peer events until the peers are transferred to the
    * torrent.
    */
-  learnt(info: Uint8Array): void
+  onMetadata(info: Uint8Array): void
 }
 
 /** A peer's state during the metadata phase. */
 type MetadataPeer = {
-  readonly greeting: PeerInfo
-  introduced: Extract<TorrentEvent, { kind: 'extended-handshake' }> | null
+  readonly info: PeerInfo
+  extendedHandshake: Extract<TorrentEvent, { kind: 'extended-handshake' }> | null
   /** The peer's bitfield, or null if it has all pieces. */
   bits: Uint8Array | null
-  choking: boolean
+  peerChoking: boolean
   interested: boolean
   /** The metadata parts received, or null if no transfer is running. */
   parts: (Uint8Array | undefined)[] | null
-  got: number
+  receivedCount: number
   /** The next part to request. */
   next: number
-  movedMs: number
+  lastProgressMs: number
   /** Smoothed time between two parts. */
   partMs: number
   notBeforeMs: number
@@ -66,7 +66,7 @@ type Options = {
   /** Our 20-byte peer ID. */
   readonly peerId: Uint8Array
   /** True if the bytes match the infohash. */
-  readonly isRight: (info: Uint8Array) => boolean
+  readonly matchesInfoHash: (info: Uint8Array) => boolean
 }
 
 export class Metadata {
@@ -85,60 +85,60 @@ export class Metadata {
 
 /** Processes one event. `nowMs` must be monotonic. */
 export function stepMetadata(
-  m: Metadata,
+  state: Metadata,
   event: MetadataEvent,
   nowMs: number,
   effects: MetadataEffects,
 ): void {
-  m.nowMs = nowMs
-  if (event.kind === 'connected') onConnected(m, event, effects)
+  state.nowMs = nowMs
+  if (event.kind === 'connected') onConnected(state, event, effects)
   else if ('peer' in event) {
-    const peer = m.peers.get(event.peer)
-    if (peer !== undefined) onPeerEvent(m, peer, event, effects)
-  } else if (event.kind === 'found') for (const one of event.peers) m.candidates.add(one, event.source)
-  else if (event.kind === 'unreachable') m.candidates.unreachable(event.address, event.port, nowMs)
-  if (event.kind === 'tick') for (const peer of m.peers.values()) checkTimeout(m, peer)
-  startTransfers(m, effects)
-  if (event.kind === 'tick' || event.kind === 'found' || event.kind === 'pex') dial(m, effects)
+    const peer = state.peers.get(event.peer)
+    if (peer !== undefined) onPeerEvent(state, peer, event, effects)
+  } else if (event.kind === 'found') for (const one of event.peers) state.candidates.add(one, event.source)
+  else if (event.kind === 'unreachable') state.candidates.unreachable(event.address, event.port, nowMs)
+  if (event.kind === 'tick') for (const peer of state.peers.values()) checkTimeout(state, peer)
+  startTransfers(state, effects)
+  if (event.kind === 'tick' || event.kind === 'found' || event.kind === 'pex') dial(state, effects)
 }
 
-function onConnected(m: Metadata, greeting: PeerInfo, effects: MetadataEffects): void {
-  const { peer, address, port, incoming } = greeting
-  const isSelf = String.fromCharCode(...greeting.peerId) === m.peerId
-  if (isSelf || m.candidates.isBanned(address) || m.peers.size >= MAX_CONNECTIONS) {
-    if (isSelf) m.candidates.forget(address, port)
-    else if (!incoming) m.candidates.unreachable(address, port, m.nowMs)
+function onConnected(state: Metadata, info: PeerInfo, effects: MetadataEffects): void {
+  const { peer, address, port, incoming } = info
+  const isSelf = String.fromCharCode(...info.peerId) === state.peerId
+  if (isSelf || state.candidates.isBanned(address) || state.peers.size >= MAX_CONNECTIONS) {
+    if (isSelf) state.candidates.markAsSelf(address, port)
+    else if (!incoming) state.candidates.unreachable(address, port, state.nowMs)
     effects.disconnect(peer, isSelf ? 'connected to self' : 'connection limit reached')
     return
   }
-  if (!incoming) m.candidates.connected(address, port, peer)
-  m.peers.set(peer, {
-    greeting: { ...greeting, peerId: new Uint8Array(greeting.peerId) },
-    ...{ introduced: null, bits: new Uint8Array(), choking: true, interested: false },
-    ...{ parts: null, got: 0, next: 0, movedMs: m.nowMs, notBeforeMs: 0 },
+  if (!incoming) state.candidates.connected(address, port, peer)
+  state.peers.set(peer, {
+    info: { ...info, peerId: new Uint8Array(info.peerId) },
+    ...{ extendedHandshake: null, bits: new Uint8Array(), peerChoking: true, interested: false },
+    ...{ parts: null, receivedCount: 0, next: 0, lastProgressMs: state.nowMs, notBeforeMs: 0 },
     partMs: 0,
   })
-  effects.greet(peer)
+  effects.sendBitfield(peer)
 }
 
 type PeerEvent = Exclude<Extract<MetadataEvent, { peer: PeerNumber }>, { kind: 'connected' }>
 
-function onPeerEvent(m: Metadata, peer: MetadataPeer, event: PeerEvent, effects: MetadataEffects): void {
+function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effects: MetadataEffects): void {
   switch (event.kind) {
     case 'metadata':
-      receive(m, peer, event.message, effects)
+      receive(state, peer, event.message, effects)
       break
     case 'extended-handshake':
       // The parts received so far do not fit another size.
-      if (peer.parts !== null && event.metadataBytes !== sizeOf(peer)) abandonTransfer(m, peer)
-      peer.introduced = { ...event }
+      if (peer.parts !== null && event.metadataBytes !== sizeOf(peer)) abandonTransfer(state, peer)
+      peer.extendedHandshake = { ...event }
       break
     case 'pex':
-      for (const one of event.added) m.candidates.add(one, 'pex', one.seeder, event.peer)
+      for (const one of event.added) state.candidates.add(one, 'pex', one.seeder, event.peer)
       break
     case 'choke':
     case 'unchoke':
-      peer.choking = event.kind === 'choke'
+      peer.peerChoking = event.kind === 'choke'
       break
     case 'interested':
     case 'not-interested':
@@ -155,13 +155,13 @@ function onPeerEvent(m: Metadata, peer: MetadataPeer, event: PeerEvent, effects:
       onHave(peer, event.piece)
       break
     case 'disconnected':
-      m.peers.delete(event.peer)
-      m.candidates.left(event.peer)
-      m.candidates.disconnected(endpointOf(peer), false, !m.known, m.nowMs)
+      state.peers.delete(event.peer)
+      state.candidates.forgetPexStats(event.peer)
+      state.candidates.disconnected(endpointOf(peer), false, !state.known, state.nowMs)
   }
 }
 
-const endpointOf = ({ greeting }: MetadataPeer) => ({ ...greeting, number: greeting.peer })
+const endpointOf = ({ info }: MetadataPeer) => ({ ...info, number: info.peer })
 
 function onHave(peer: MetadataPeer, piece: number): void {
   if (peer.bits === null || piece >= MAX_PIECES) return
@@ -173,74 +173,74 @@ function onHave(peer: MetadataPeer, piece: number): void {
   setBit(peer.bits, piece)
 }
 
-const sizeOf = (peer: MetadataPeer): number => peer.introduced?.metadataBytes ?? 0
+const sizeOf = (peer: MetadataPeer): number => peer.extendedHandshake?.metadataBytes ?? 0
 const partsOf = (peer: MetadataPeer): number => Math.ceil(sizeOf(peer) / PART_BYTES)
 
 /**
  * Starts transfers. Peers that claim the smallest size go first, because a false claim is then exposed
  * quickly.
  */
-function startTransfers(m: Metadata, effects: MetadataEffects): void {
-  if (m.known) return
+function startTransfers(state: Metadata, effects: MetadataEffects): void {
+  if (state.known) return
   for (;;) {
     let active = 0
     let best: MetadataPeer | null = null
-    for (const peer of m.peers.values())
-      if (peer.parts !== null) active += Number(m.nowMs - peer.movedMs < STALLED_MS)
-      else if (sizeOf(peer) > 0 && peer.notBeforeMs <= m.nowMs)
+    for (const peer of state.peers.values())
+      if (peer.parts !== null) active += Number(state.nowMs - peer.lastProgressMs < STALLED_MS)
+      else if (sizeOf(peer) > 0 && peer.notBeforeMs <= state.nowMs)
         if (best === null || sizeOf(peer) < sizeOf(best)) best = peer
     if (best === null || active >= MAX_TRANSFERS) return
     best.parts = new Array(partsOf(best))
-    best.got = 0
+    best.receivedCount = 0
     best.next = 0
-    best.movedMs = m.nowMs
+    best.lastProgressMs = state.nowMs
     while (best.next < Math.min(MAX_OUTSTANDING_PARTS, best.parts.length))
-      effects.askMetadata(best.greeting.peer, best.next++)
+      effects.askMetadata(best.info.peer, best.next++)
   }
 }
 
-function receive(m: Metadata, peer: MetadataPeer, message: MetadataMessage, effects: MetadataEffects): void {
+function receive(state: Metadata, peer: MetadataPeer, message: MetadataMessage, effects: MetadataEffects): void {
   const { parts } = peer
-  if (parts === null || m.known) return
+  if (parts === null || state.known) return
   if (message.kind !== 'data') {
     // Requests from the peer cannot be served yet.
-    if (message.kind === 'reject') abandonTransfer(m, peer)
+    if (message.kind === 'reject') abandonTransfer(state, peer)
     return
   }
   const { part, bytes, totalBytes } = message
   if (part >= peer.next || parts[part] !== undefined) return
   if (totalBytes !== sizeOf(peer) || bytes.length !== Math.min(PART_BYTES, totalBytes - part * PART_BYTES)) {
-    ban(m, peer, effects)
+    ban(state, peer, effects)
     return
   }
   parts[part] = new Uint8Array(bytes)
-  peer.got++
-  peer.partMs += SMOOTHING * (m.nowMs - peer.movedMs - peer.partMs)
-  peer.movedMs = m.nowMs
-  if (peer.got === parts.length) verifyMetadata(m, peer, parts as Uint8Array[], effects)
-  else if (peer.next < parts.length) effects.askMetadata(peer.greeting.peer, peer.next++)
-  limitMemory(m)
+  peer.receivedCount++
+  peer.partMs += SMOOTHING * (state.nowMs - peer.lastProgressMs - peer.partMs)
+  peer.lastProgressMs = state.nowMs
+  if (peer.receivedCount === parts.length) verifyMetadata(state, peer, parts as Uint8Array[], effects)
+  else if (peer.next < parts.length) effects.askMetadata(peer.info.peer, peer.next++)
+  limitMemory(state)
 }
 
 /**
  * Counts the parts that have arrived, not the sizes that peers claim. Over the limit, the transfer that would
  * finish last is dropped, so the fastest one always completes.
  */
-function limitMemory(m: Metadata): void {
-  const sending = [...m.peers.values()].filter(({ parts, got }) => parts !== null && got > 0)
-  if (sending.reduce((sum, { got }) => sum + got, 0) <= MAX_HELD_PARTS) return
+function limitMemory(state: Metadata): void {
+  const sending = [...state.peers.values()].filter(({ parts, receivedCount }) => parts !== null && receivedCount > 0)
+  if (sending.reduce((sum, { receivedCount }) => sum + receivedCount, 0) <= MAX_HELD_PARTS) return
   const remainingMs = (peer: MetadataPeer): number => {
-    const silentMs = m.nowMs - peer.movedMs
-    return silentMs >= STALLED_MS ? Number.MAX_VALUE : (partsOf(peer) - peer.got) * Math.max(1, peer.partMs)
+    const idleMs = state.nowMs - peer.lastProgressMs
+    return idleMs >= STALLED_MS ? Number.MAX_VALUE : (partsOf(peer) - peer.receivedCount) * Math.max(1, peer.partMs)
   }
   abandonTransfer(
-    m,
+    state,
     sending.reduce((a, b) => (remainingMs(b) > remainingMs(a) ? b : a)),
   )
 }
 
 function verifyMetadata(
-  m: Metadata,
+  state: Metadata,
   peer: MetadataPeer,
   parts: readonly Uint8Array[],
   effects: MetadataEffects,
@@ -249,34 +249,34 @@ function verifyMetadata(
   parts.forEach((part, i) => {
     info.set(part, i * PART_BYTES)
   })
-  if (!m.options.isRight(info)) {
-    ban(m, peer, effects)
+  if (!state.options.matchesInfoHash(info)) {
+    ban(state, peer, effects)
     return
   }
-  m.known = true
-  for (const other of m.peers.values()) other.parts = null
-  effects.learnt(info)
+  state.known = true
+  for (const other of state.peers.values()) other.parts = null
+  effects.onMetadata(info)
 }
 
-function ban(m: Metadata, peer: MetadataPeer, effects: MetadataEffects): void {
-  m.peers.delete(peer.greeting.peer)
-  m.candidates.ban(peer.greeting.address)
-  effects.disconnect(peer.greeting.peer, 'sent invalid metadata')
+function ban(state: Metadata, peer: MetadataPeer, effects: MetadataEffects): void {
+  state.peers.delete(peer.info.peer)
+  state.candidates.ban(peer.info.address)
+  effects.disconnect(peer.info.peer, 'sent invalid metadata')
 }
 
 /** Abandons the peer's transfer and schedules a retry. */
-function abandonTransfer(m: Metadata, peer: MetadataPeer): void {
+function abandonTransfer(state: Metadata, peer: MetadataPeer): void {
   peer.parts = null
-  peer.notBeforeMs = m.nowMs + RETRY_MS
+  peer.notBeforeMs = state.nowMs + RETRY_MS
 }
 
-function checkTimeout(m: Metadata, peer: MetadataPeer): void {
-  if (peer.parts !== null && m.nowMs - peer.movedMs >= TRANSFER_TIMEOUT_MS) abandonTransfer(m, peer)
+function checkTimeout(state: Metadata, peer: MetadataPeer): void {
+  if (peer.parts !== null && state.nowMs - peer.lastProgressMs >= TRANSFER_TIMEOUT_MS) abandonTransfer(state, peer)
 }
 
-function dial(m: Metadata, effects: MetadataEffects): void {
-  while (!m.known && m.peers.size + m.candidates.dialling < MAX_CONNECTIONS) {
-    const candidate = m.candidates.next(m.nowMs, false)
+function dial(state: Metadata, effects: MetadataEffects): void {
+  while (!state.known && state.peers.size + state.candidates.dialing < MAX_CONNECTIONS) {
+    const candidate = state.candidates.next(state.nowMs, false)
     if (candidate === null) return
     effects.connect(candidate)
   }

@@ -37,15 +37,15 @@ export function measurePeers(t: Torrent, effects: Effects): void {
   t.measuredMs = t.nowMs
   let rates = 1
   for (const peer of t.peers.values()) rates += peer.downRate
-  const seconds = Math.min(DEPTH_SECONDS, (MAX_BUFFER_SHARE * t.inFlight.room * BLOCK_BYTES) / rates)
+  const seconds = Math.min(DEPTH_SECONDS, (MAX_BUFFER_SHARE * t.inFlight.capacityBlocks * BLOCK_BYTES) / rates)
   for (const peer of t.peers.values()) {
-    const down = ((peer.downBytes - peer.downMark) * 1000) / ms
-    const up = ((peer.upBytes - peer.upMark) * 1000) / ms
+    const down = ((peer.downBytes - peer.lastDownBytes) * 1000) / ms
+    const up = ((peer.upBytes - peer.lastUpBytes) * 1000) / ms
     adaptDepth(peer, down, seconds)
     peer.downRate = smooth(peer.downRate, down)
     peer.upRate = smooth(peer.upRate, up)
-    peer.downMark = peer.downBytes
-    peer.upMark = peer.upBytes
+    peer.lastDownBytes = peer.downBytes
+    peer.lastUpBytes = peer.upBytes
     snubIfTimedOut(t, peer, effects)
   }
 }
@@ -55,12 +55,12 @@ const smooth = (before: number, now: number): number =>
 
 /** Adapts the pipeline depth. The first, partial second is ignored, and slow start applies until then. */
 function adaptDepth(peer: Peer, bytesPerSecond: number, seconds: number): void {
-  if (peer.downMark === 0 || peer.snubbed) return
+  if (peer.lastDownBytes === 0 || peer.snubbed) return
   const rate = Math.max(peer.downRate, bytesPerSecond)
   const enough = Math.ceil((rate * seconds) / BLOCK_BYTES)
-  if (peer.starting && peer.depth <= enough) return
-  peer.starting = false
-  peer.depth = Math.max(MIN_DEPTH, Math.min(enough, MAX_DEPTH))
+  if (peer.inSlowStart && peer.queueDepth <= enough) return
+  peer.inSlowStart = false
+  peer.queueDepth = Math.max(MIN_DEPTH, Math.min(enough, MAX_DEPTH))
 }
 
 /**
@@ -69,14 +69,14 @@ function adaptDepth(peer: Peer, bytesPerSecond: number, seconds: number): void {
  */
 function snubIfTimedOut(t: Torrent, peer: Peer, effects: Effects): void {
   // A server that ignores `Range` delivers nothing while the start of a file is skipped.
-  if (peer.asked === 0 || peer.ignoresRange) return
+  if (peer.outstanding === 0 || peer.ignoresRange) return
   const blockMs = peer.downRate > 0 ? (BLOCK_BYTES * 1000) / peer.downRate : 0
   const timeoutMs = Math.min(Math.max(MIN_TIMEOUT_MS, TIMEOUT_BLOCKS * blockMs), MAX_TIMEOUT_MS)
-  if (t.nowMs - peer.movedMs < timeoutMs) return
+  if (t.nowMs - peer.lastProgressMs < timeoutMs) return
   releaseRequests(t, peer, effects)
   t.counts.snubbed += Number(!peer.snubbed)
   peer.snubbed = true
-  peer.depth = 1
-  peer.starting = true
-  peer.movedMs = t.nowMs
+  peer.queueDepth = 1
+  peer.inSlowStart = true
+  peer.lastProgressMs = t.nowMs
 }

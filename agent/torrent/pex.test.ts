@@ -15,7 +15,7 @@ test('omits link-local addresses with a zone ID from PEX messages', () => {
       name === 'pex' ? (_to: number, ...args: [never, never]) => sent.push(encodePex(1, ...args)) : () => {},
   })
   const t = newTorrent(contentsOf(4, 65_536), null, () => 0.5)
-  const flags = { requestsMost: 0, uploadOnly: false, pex: true, metadataBytes: 0 }
+  const flags = { maxRequests: 0, uploadOnly: false, pex: true, metadataBytes: 0 }
   for (const [i, address] of ['10.0.0.1', 'fe80::1%eth0', '2001:db8::1'].entries()) {
     const peer = i + 1
     const info = { address, port: 5, incoming: true, peerId: new Uint8Array(20).fill(peer) }

@@ -23,8 +23,8 @@ const MAX_PEERS_PER_MESSAGE = 50
 export function sendPex(t: Torrent, effects: Effects): void {
   if (!mayUse('pex', t.contents.private)) return
   for (const peer of t.peers.values()) {
-    if (!peer.takesPeers || t.nowMs < peer.tellMs) continue
-    peer.tellMs = t.nowMs + SEND_INTERVAL_MS
+    if (!peer.supportsPex || t.nowMs < peer.nextPexMs) continue
+    peer.nextPexMs = t.nowMs + SEND_INTERVAL_MS
     const added = addedFor(t, peer)
     const dropped = droppedFor(t, peer)
     if (added.length + dropped.length > 0) effects.pex(peer.number, added, dropped)
@@ -37,8 +37,8 @@ function addedFor(t: Torrent, peer: Peer): PexPeer[] {
     if (added.length === MAX_PEERS_PER_MESSAGE) break
     const { address, port } = other
     // An address with a zone ID is meaningful only on this machine.
-    if (other === peer || port === 0 || address.includes('%') || peer.told.has(other.number)) continue
-    peer.told.set(other.number, { address, port })
+    if (other === peer || port === 0 || address.includes('%') || peer.pexSent.has(other.number)) continue
+    peer.pexSent.set(other.number, { address, port })
     added.push({ address, port, seeder: other.pieces === t.contents.piecesCount })
   }
   return added
@@ -46,10 +46,10 @@ function addedFor(t: Torrent, peer: Peer): PexPeer[] {
 
 function droppedFor(t: Torrent, peer: Peer): Candidate[] {
   const dropped: Candidate[] = []
-  for (const [number, candidate] of peer.told) {
+  for (const [number, candidate] of peer.pexSent) {
     if (dropped.length === MAX_PEERS_PER_MESSAGE) break
     if (t.peers.has(number)) continue
-    peer.told.delete(number)
+    peer.pexSent.delete(number)
     dropped.push(candidate)
   }
   return dropped
@@ -57,11 +57,11 @@ function droppedFor(t: Torrent, peer: Peer): Candidate[] {
 
 /** Handles an incoming PEX message. */
 export function onPex(t: Torrent, peer: Peer, added: readonly PexPeer[], effects: Effects): void {
-  if (!mayUse('pex', t.contents.private) || t.nowMs - peer.heardMs < MIN_RECEIVE_INTERVAL_MS) {
+  if (!mayUse('pex', t.contents.private) || t.nowMs - peer.lastPexMs < MIN_RECEIVE_INTERVAL_MS) {
     chargeFloodCost(t, peer, EXCESS_MESSAGE_COST, effects)
     return
   }
-  peer.heardMs = t.nowMs
+  peer.lastPexMs = t.nowMs
   for (const one of added.slice(0, MAX_PEERS_PER_MESSAGE))
     t.candidates.add(one, 'pex', one.seeder, peer.number)
   dial(t, effects)
@@ -69,7 +69,7 @@ export function onPex(t: Torrent, peer: Peer, added: readonly PexPeer[], effects
 
 /** Records that the peer supports PEX and schedules its first message. */
 export function enablePex(t: Torrent, peer: Peer): void {
-  if (peer.takesPeers) return
-  peer.takesPeers = true
-  peer.tellMs = t.nowMs + FIRST_SEND_MS
+  if (peer.supportsPex) return
+  peer.supportsPex = true
+  peer.nextPexMs = t.nowMs + FIRST_SEND_MS
 }

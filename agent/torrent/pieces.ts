@@ -5,7 +5,7 @@ import { dropUseless } from './admission.ts'
 import { clearBit, hasBit, setBit } from './state/bitfield.ts'
 import { onHashFailure, onHashSuccess } from './smart-ban.ts'
 import type { Effects } from './state/events.ts'
-import { countOpen, countWanted, reopen, updateInterest } from './picking/interest.ts'
+import { countStartable, countWanted, reopen, updateInterest } from './picking/interest.ts'
 import type { Torrent } from './state/torrent.ts'
 
 export function verified(
@@ -15,7 +15,7 @@ export function verified(
   hashes: Uint8Array | null,
   effects: Effects,
 ): void {
-  const partial = t.inFlight.of(piece)
+  const partial = t.inFlight.get(piece)
   if (partial === null) return
   t.freed = true
   if (ok) {
@@ -36,7 +36,7 @@ function markComplete(t: Torrent, piece: number, effects: Effects): void {
   setBit(t.have, piece)
   t.havePieces++
   for (const peer of t.peers.values()) {
-    effects.have(peer.number, piece, peer.bits !== null && !hasBit(peer.bits, piece))
+    effects.have(peer.number, piece, peer.bitfield !== null && !hasBit(peer.bitfield, piece))
     updateInterest(t, peer, effects)
   }
   updateCompletion(t, effects)
@@ -44,13 +44,13 @@ function markComplete(t: Torrent, piece: number, effects: Effects): void {
 
 /** Updates the torrent's completion state and handles the transition in either direction. */
 export function updateCompletion(t: Torrent, effects: Effects): void {
-  if (t.picker.missing > 0) {
-    if (t.complete) t.candidates.recall()
+  if (t.picker.missingCount > 0) {
+    if (t.complete) t.candidates.resetBackoff()
     t.complete = false
   } else if (!t.complete) {
     t.complete = true
-    t.picker.sleep()
-    t.inFlight.rest()
+    t.picker.deactivate()
+    t.inFlight.releaseIfIdle()
     effects.complete()
     for (const peer of t.peers.values()) dropUseless(t, peer, effects)
   }
@@ -64,24 +64,24 @@ export function lost(t: Torrent, piece: number, effects: Effects): void {
   if (piece >= t.contents.piecesCount || !hasBit(t.have, piece)) return
   clearBit(t.have, piece)
   t.havePieces--
-  if (t.picker.awake) {
+  if (t.picker.isActive) {
     reopen(t, piece)
     if (t.picker.wants(piece)) countWanted(t, piece, 1)
-  } else t.search()
+  } else t.rebuildPicker()
   updateCompletion(t, effects)
   for (const peer of t.peers.values()) updateInterest(t, peer, effects)
 }
 
 /** Restores a partial piece from resume data. `blocks` is a bitfield of the blocks in its buffer. */
 export function restore(t: Torrent, piece: number, blocks: Uint8Array, effects: Effects): void {
-  if (!t.picker.isOpen(piece) || t.inFlight.full) {
+  if (!t.picker.isStartable(piece) || t.inFlight.isFull) {
     effects.discard(piece)
     return
   }
   t.picker.take(piece)
-  countOpen(t, piece, -1)
+  countStartable(t, piece, -1)
   const partial = t.inFlight.begin(piece, t.lengthOf(piece), t.nowMs)
   partial.restore((block) => (blocks[block >> 3] ?? 0) !== 0 && hasBit(blocks, block))
-  t.inFlight.list(partial)
-  if (partial.got === partial.blocks) effects.verify(piece, false)
+  t.inFlight.updateOpen(partial)
+  if (partial.receivedCount === partial.blocks) effects.verify(piece, false)
 }

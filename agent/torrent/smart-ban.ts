@@ -28,14 +28,14 @@ export function ban(t: Torrent, peer: Peer, reason: string, effects: Effects): v
   t.counts.banned++
   dropPeer(t, peer, reason, effects)
   // Discard the blocks that it contributed to partial pieces.
-  t.inFlight.forget(peer.number)
+  t.inFlight.discardBlocksFrom(peer.number)
 }
 
 /** A peer is banned for wrong bytes. A web seed only loses the piece: its other files are usually intact. */
 function punish(t: Torrent, peer: Peer, piece: number, reason: string, effects: Effects): void {
   if (peer.webSeed) {
     removePeerPiece(t, peer, piece)
-    effects.wrongPiece?.(peer.number, piece)
+    effects.onCorruptPiece?.(peer.number, piece)
   } else ban(t, peer, reason, effects)
 }
 
@@ -46,21 +46,21 @@ export function onHashFailure(
   hashes: Uint8Array | null,
   effects: Effects,
 ): void {
-  t.counts.wrongPieces++
+  t.counts.failedPieces++
   t.wastedBytes += partial.lengthBytes
-  const senders = new Set(partial.from.subarray(0, partial.blocks))
+  const senders = new Set(partial.receivedFrom.subarray(0, partial.blocks))
   const peers = [...senders].map((number) => t.peers.get(number)).filter((peer) => peer !== undefined)
   if (senders.size === 1) {
     for (const peer of peers) punish(t, peer, partial.piece, 'sent a corrupt piece', effects)
     return
   }
-  for (const peer of peers) peer.parole = true
+  for (const peer of peers) peer.onParole = true
   if (hashes === null || hashes.length !== partial.blocks * HASH_BYTES) return
-  if (t.cases.length >= MAX_HASH_FAILURES) t.cases.shift()
-  t.cases.push({
+  if (t.hashFailures.length >= MAX_HASH_FAILURES) t.hashFailures.shift()
+  t.hashFailures.push({
     piece: partial.piece,
-    sums: new Uint8Array(hashes),
-    senders: partial.from.slice(0, partial.blocks),
+    hashes: new Uint8Array(hashes),
+    senders: partial.receivedFrom.slice(0, partial.blocks),
     addresses: new Map(peers.filter((peer) => !peer.webSeed).map((peer) => [peer.number, peer.address])),
   })
 }
@@ -72,12 +72,12 @@ export function onHashSuccess(
   hashes: Uint8Array | null,
   effects: Effects,
 ): void {
-  const first = t.peers.get(partial.from[0]!)
-  if (first !== undefined && !(first.proven && !first.parole) && sentAll(partial, first.number)) {
-    first.proven = true
-    first.parole = false
+  const first = t.peers.get(partial.receivedFrom[0]!)
+  if (first !== undefined && !(first.hasVerifiedPiece && !first.onParole) && sentAll(partial, first.number)) {
+    first.hasVerifiedPiece = true
+    first.onParole = false
   }
-  if (t.isCase(partial.piece)) banCorruptSenders(t, partial.piece, hashes ?? NO_HASHES, effects)
+  if (t.hasHashFailure(partial.piece)) banCorruptSenders(t, partial.piece, hashes ?? NO_HASHES, effects)
 }
 
 /**
@@ -87,13 +87,13 @@ export function onHashSuccess(
 export function banCorruptSenders(t: Torrent, piece: number, hashes: Uint8Array, effects: Effects): void {
   const corruptSenders = new Map<PeerNumber, string>()
   const known = hashes.length / HASH_BYTES
-  for (const one of t.cases) {
+  for (const one of t.hashFailures) {
     if (one.piece !== piece) continue
     for (let block = 0; block < Math.min(known, one.senders.length); block++)
-      if (!sameHash(one.sums, hashes, block))
+      if (!sameHash(one.hashes, hashes, block))
         corruptSenders.set(one.senders[block]!, one.addresses.get(one.senders[block]!) ?? '')
   }
-  t.cases = t.cases.filter((one) => one.piece !== piece)
+  t.hashFailures = t.hashFailures.filter((one) => one.piece !== piece)
   for (const [number, address] of corruptSenders) {
     const peer = t.peers.get(number)
     if (peer !== undefined) punish(t, peer, piece, 'sent a corrupt block', effects)
@@ -102,7 +102,7 @@ export function banCorruptSenders(t: Torrent, piece: number, hashes: Uint8Array,
 }
 
 function sentAll(partial: PartialPiece, peer: PeerNumber): boolean {
-  for (let block = 0; block < partial.blocks; block++) if (partial.from[block] !== peer) return false
+  for (let block = 0; block < partial.blocks; block++) if (partial.receivedFrom[block] !== peer) return false
   return true
 }
 
@@ -114,13 +114,13 @@ function sameHash(a: Uint8Array, b: Uint8Array, block: number): boolean {
 /** Handles a block that was never requested or has been cancelled. */
 export function onUnrequestedBlock(t: Torrent, peer: Peer, bytes: number, effects: Effects): void {
   t.wastedBytes += bytes
-  if (peer.late > 0) peer.late--
-  else if (++peer.unasked > MAX_UNREQUESTED_BLOCKS) ban(t, peer, 'sent unrequested blocks', effects)
+  if (peer.canceledInFlight > 0) peer.canceledInFlight--
+  else if (++peer.unrequestedBlocks > MAX_UNREQUESTED_BLOCKS) ban(t, peer, 'sent unrequested blocks', effects)
 }
 
 /** Charges `cost` to the peer's flood budget and bans it when the budget is exceeded. */
 export function chargeFloodCost(t: Torrent, peer: Peer, cost: number, effects: Effects): void {
-  peer.nuisance += cost
-  if (peer.nuisance > MAX_FLOOD_COST && peer.nuisance - cost <= MAX_FLOOD_COST)
+  peer.floodCost += cost
+  if (peer.floodCost > MAX_FLOOD_COST && peer.floodCost - cost <= MAX_FLOOD_COST)
     ban(t, peer, 'sent too many messages', effects)
 }

@@ -51,7 +51,7 @@ export const expects = (
   piece: number,
   begin: number,
   length: number,
-): 0 | 1 | 2 => t.inFlight.of(piece)?.expects(peer, begin, length) ?? 0
+): 0 | 1 | 2 => t.inFlight.get(piece)?.expects(peer, begin, length) ?? 0
 
 /** Processes one event. `nowMs` must be monotonic. */
 export function step(t: Torrent, event: TorrentEvent, nowMs: number, effects: Effects): void {
@@ -80,11 +80,11 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       dial(t, effects)
       sendPex(t, effects)
       break
-    case 'right-sums':
-      banCorruptSenders(t, event.piece, event.sums, effects)
+    case 'block-hashes':
+      banCorruptSenders(t, event.piece, event.hashes, effects)
       break
     case 'verified':
-      verified(t, event.piece, event.ok, event.sums, effects)
+      verified(t, event.piece, event.ok, event.hashes, effects)
       break
     case 'connected':
       connected(t, event, effects)
@@ -102,7 +102,7 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       rank(t, event.address, event.rank, effects)
       break
     case 'buffers':
-      t.inFlight.lend(event.pieces)
+      t.inFlight.setCapacity(event.pieces)
       t.freed = true
       break
     case 'partial':
@@ -119,17 +119,17 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       dial(t, effects)
       break
     case 'sequential':
-      t.sequential = event.on ? { first: 0, last: t.contents.piecesCount - 1 } : null
+      t.sequential = event.events ? { first: 0, last: t.contents.piecesCount - 1 } : null
       break
     case 'read':
       read(t, event.reader, event.first, event.last)
       fillAllPipelines(t, effects)
       break
     case 'disk-failed':
-      t.diskFault = event.reason
+      t.diskError = event.reason
       break
     case 'disk-ready':
-      t.diskFault = null
+      t.diskError = null
       fillAllPipelines(t, effects)
       break
     case 'pause':
@@ -157,7 +157,7 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects)
       break
     case 'web-seed':
     case 'dont-have':
-      hearWebSeed(t, peer, event, effects)
+      onWebSeedEvent(t, peer, event, effects)
       break
     case 'bitfield':
     case 'have-all':
@@ -171,20 +171,20 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects)
     case 'interested':
     case 'not-interested':
       chargeFloodCost(t, peer, STATE_CHANGE_COST, effects)
-      peer.interested = event.kind === 'interested'
-      if (peer.interested) sendAllowedFast(t, peer, effects)
+      peer.peerInterested = event.kind === 'interested'
+      if (peer.peerInterested) sendAllowedFast(t, peer, effects)
       fillSlots(t, effects)
       break
     case 'cancel':
-      effects.withdraw(peer.number, event.piece, event.begin, event.length)
+      effects.cancelUpload(peer.number, event.piece, event.begin, event.length)
       break
     case 'reject':
       if (onReject(t, peer, event.piece, event.begin)) t.freed = true
-      else if (peer.late > 0) peer.late--
+      else if (peer.canceledInFlight > 0) peer.canceledInFlight--
       else chargeFloodCost(t, peer, 1, effects)
       break
     case 'extended-handshake':
-      introduced(t, peer, event, effects)
+      onExtendedHandshake(t, peer, event, effects)
       break
     case 'pex':
       onPex(t, peer, event.added, effects)
@@ -192,7 +192,7 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects)
     case 'disconnected':
       disconnected(t, peer, effects)
       break
-    case 'unasked':
+    case 'unrequested-block':
       onUnrequestedBlock(t, peer, event.bytes, effects)
       break
     case 'bad-hashes':
@@ -210,10 +210,10 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects)
 
 type ExtendedHandshake = Extract<TorrentEvent, { kind: 'extended-handshake' }>
 
-function introduced(t: Torrent, peer: Peer, event: ExtendedHandshake, effects: Effects): void {
-  if (event.requestsMost > 0) {
-    peer.requestsMost = event.requestsMost
-    peer.saysMost = true
+function onExtendedHandshake(t: Torrent, peer: Peer, event: ExtendedHandshake, effects: Effects): void {
+  if (event.maxRequests > 0) {
+    peer.maxRequests = event.maxRequests
+    peer.sentReqq = true
   }
   peer.uploadOnly = event.uploadOnly
   listensAt(t, peer, event.listenPort)
@@ -223,7 +223,7 @@ function introduced(t: Torrent, peer: Peer, event: ExtendedHandshake, effects: E
 
 type WebSeedEvent = Extract<TorrentEvent, { kind: 'web-seed' | 'dont-have' }>
 
-function hearWebSeed(t: Torrent, peer: Peer, event: WebSeedEvent, effects: Effects): void {
+function onWebSeedEvent(t: Torrent, peer: Peer, event: WebSeedEvent, effects: Effects): void {
   if (event.kind === 'web-seed') {
     peer.webSeed = true
     peer.ignoresRange = event.ignoresRange
@@ -236,16 +236,16 @@ function hearWebSeed(t: Torrent, peer: Peer, event: WebSeedEvent, effects: Effec
 
 function onChokeChange(t: Torrent, peer: Peer, choking: boolean, effects: Effects): void {
   chargeFloodCost(t, peer, STATE_CHANGE_COST, effects)
-  if (peer.choking === choking) return
-  peer.choking = choking
+  if (peer.peerChoking === choking) return
+  peer.peerChoking = choking
   if (!choking) {
     fillPipeline(t, peer, effects)
     return
   }
   // Some clients reject requests before they choke, so treat recent rejects as caused by the choke.
   restoreRejected(t, peer)
-  peer.doubtMs = 0
-  if (!peer.saysMost) peer.requestsMost = DEFAULT_PEER_REQQ
+  peer.rejectBackoffMs = 0
+  if (!peer.sentReqq) peer.maxRequests = DEFAULT_PEER_REQQ
   // With the fast extension, the peer rejects each request explicitly (BEP 6).
   if (peer.fast) releaseExclusivePieces(t, peer)
   else releaseRequests(t, peer, null)
@@ -258,11 +258,11 @@ type InitialPiecesEvent = Extract<TorrentEvent, { kind: 'bitfield' | 'have-all' 
  * 6).
  */
 function onInitialPieces(t: Torrent, peer: Peer, event: InitialPiecesEvent, effects: Effects): void {
-  if (peer.said || peer.pieces > 0) {
+  if (peer.sentBitfield || peer.pieces > 0) {
     chargeFloodCost(t, peer, STATE_CHANGE_COST, effects)
     return
   }
-  peer.said = true
+  peer.sentBitfield = true
   if (event.kind === 'bitfield' && !applyBitfield(t, peer, event.bits)) {
     ban(t, peer, 'sent an invalid bitfield', effects)
     return
@@ -280,14 +280,14 @@ function onHave(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
 function retryRequests(t: Torrent, effects: Effects): void {
   for (const peer of t.peers.values()) if (restoreRejectedIfDue(t, peer)) onNewPieces(t, peer, effects)
   // Let idle peers take over slow blocks in endgame mode or when the buffers are full.
-  if (t.picker.missing > 0 && (t.picker.open === 0 || t.inFlight.full)) t.freed = true
+  if (t.picker.missingCount > 0 && (t.picker.startableCount === 0 || t.inFlight.isFull)) t.freed = true
 }
 
 /** Reacts to a peer having gained pieces. */
 function onNewPieces(t: Torrent, peer: Peer, effects: Effects): void {
   updateInterest(t, peer, effects)
   if (peer.pieces === t.contents.piecesCount) dropUseless(t, peer, effects)
-  if (peer.hungry) fillPipeline(t, peer, effects)
+  if (peer.isStarved) fillPipeline(t, peer, effects)
 }
 
 /** Cancels all requests, chokes all peers and drops our interest. Connections stay open. */

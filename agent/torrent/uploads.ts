@@ -5,7 +5,7 @@ import { hasBit } from './state/bitfield.ts'
 import { ban, chargeFloodCost } from './smart-ban.ts'
 import type { Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
-import { givenTo } from './initial-seeding.ts'
+import { recordUpload } from './initial-seeding.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Maximum number of queued requests per peer, advertised as `reqq` (BEP 10). */
@@ -29,22 +29,22 @@ export function request(
   )
     ban(t, peer, 'requested a block out of range', effects)
   else if (
-    (peer.choked && !peer.gifts?.includes(piece)) ||
-    peer.serving >= MAX_QUEUED_UPLOADS ||
+    (peer.amChoking && !peer.allowedFastSent?.includes(piece)) ||
+    peer.queuedUploads >= MAX_QUEUED_UPLOADS ||
     !hasBit(t.have, piece)
   ) {
     // The request may have crossed our choke message, so the penalty is small.
     chargeFloodCost(t, peer, 1, effects)
     if (peer.fast) effects.reject(peer.number, piece, begin, length)
   } else {
-    peer.serving++
-    if (begin === 0) givenTo(t, peer, piece, effects)
+    peer.queuedUploads++
+    if (begin === 0) recordUpload(t, peer, piece, effects)
     effects.serve(peer.number, piece, begin, length)
   }
 }
 
 export function served(t: Torrent, peer: Peer, blocks: number, bytes: number): void {
-  peer.serving = Math.max(0, peer.serving - blocks)
+  peer.queuedUploads = Math.max(0, peer.queuedUploads - blocks)
   peer.upBytes += bytes
   t.upBytes += bytes
 }

@@ -13,17 +13,17 @@ import { type PublishOptions, publishFolder } from './publish-dir.ts'
 
 /** Starts the publisher on an empty directory. The test triggers each scan. */
 async function watched(t: TestContext) {
-  const home = await folder(t)
+  const baseDir = await folder(t)
   const [looks, stop, events] = [new EventEmitter(), new AbortController(), [] as string[]]
   const torrents = new Map<string, ReturnType<PublishOptions['torrents']>[number]>()
   void publishFolder({
-    ...{ folder: home, signal: stop.signal, log: openLogger({ level: 'silent', format: 'json', name: '' }) },
+    ...{ folder: baseDir, signal: stop.signal, log: openLogger({ level: 'silent', format: 'json', name: '' }) },
     torrents: () => [...torrents.values()],
     async publish(origin) {
       const name = basename(origin.path)
       events.push(`+${name}`)
       if (name === 'unfit') throw new Error('it is empty')
-      torrents.set(name, { infoHash: name, infoHashV2: null, name, folder: home, names: {}, origin })
+      torrents.set(name, { infoHash: name, infoHashV2: null, name, folder: baseDir, names: {}, origin })
       return 'magnet:'
     },
     remove: async (name) => void (torrents.delete(name) && events.push(`-${name}`)),
@@ -31,75 +31,75 @@ async function watched(t: TestContext) {
   })
   t.after(() => stop.abort())
   await once(looks, 'over')
-  const look = async (): Promise<string> => {
+  const scan = async (): Promise<string> => {
     await Promise.all([once(looks, 'over'), looks.emit('go')])
     return events.splice(0).sort().join(' ')
   }
-  return { home, torrents, look }
+  return { home: baseDir, torrents, look: scan }
 }
 
 test('waits for growing files, unpublishes changed or deleted ones, and does not republish a removed torrent', async (t) => {
-  const { home, torrents, look } = await watched(t)
-  await mkdir(join(home, 'album'))
-  for (const name of ['album/one', 'film', 'song', 'unfit']) await writeFile(join(home, name), 'a')
-  assert.equal(await look(), '')
-  await appendFile(join(home, 'album/one'), 'b')
-  assert.deepEqual([await look(), await look(), await look()], ['+film +song +unfit', '+album', ''])
-  for (const name of ['film', 'unfit']) await appendFile(join(home, name), 'b')
-  await rm(join(home, 'album'), { recursive: true })
+  const { home: baseDir, torrents, look: scan } = await watched(t)
+  await mkdir(join(baseDir, 'album'))
+  for (const name of ['album/one', 'film', 'song', 'unfit']) await writeFile(join(baseDir, name), 'a')
+  assert.equal(await scan(), '')
+  await appendFile(join(baseDir, 'album/one'), 'b')
+  assert.deepEqual([await scan(), await scan(), await scan()], ['+film +song +unfit', '+album', ''])
+  for (const name of ['film', 'unfit']) await appendFile(join(baseDir, name), 'b')
+  await rm(join(baseDir, 'album'), { recursive: true })
   torrents.delete('song')
-  assert.deepEqual([await look(), await look(), await look()], ['-album -film', '+film +unfit', ''])
+  assert.deepEqual([await scan(), await scan(), await scan()], ['-album -film', '+film +unfit', ''])
 })
 
 test('hidden names, links and downloads are not published', async (t) => {
-  const { home, torrents, look } = await watched(t)
+  const { home: baseDir, torrents, look: scan } = await watched(t)
   const download = { infoHash: '', infoHashV2: null, name: 'film', names: {}, origin: null }
-  torrents.set('a', { ...download, folder: home, names: { 0: 'film (2)' } })
-  torrents.set('b', { ...download, folder: join(home, 'films') })
-  await mkdir(join(home, 'films'))
-  for (const name of ['.part', 'film (2)', 'films/film', 'film (2)b']) await writeFile(join(home, name), 'a')
-  await symlink(join(home, 'films'), join(home, 'link'))
-  assert.deepEqual([await look(), await look()], ['', '+film (2)b'])
+  torrents.set('a', { ...download, folder: baseDir, names: { 0: 'film (2)' } })
+  torrents.set('b', { ...download, folder: join(baseDir, 'films') })
+  await mkdir(join(baseDir, 'films'))
+  for (const name of ['.part', 'film (2)', 'films/film', 'film (2)b']) await writeFile(join(baseDir, name), 'a')
+  await symlink(join(baseDir, 'films'), join(baseDir, 'link'))
+  assert.deepEqual([await scan(), await scan()], ['', '+film (2)b'])
 })
 
 test("seeds the directory's files and never overwrites a changed file with the old data", async (t) => {
-  const [here, there] = [await folder(t), await folder(t)]
-  const publishDir = join(here, 'public')
+  const [dirA, dirB] = [await folder(t), await folder(t)]
+  const publishDir = join(dirA, 'public')
   const path = join(publishDir, 'report')
   await mkdir(publishDir)
   await writeFile(path, 'the first version')
-  const first = await agent(here, { publishDir })
+  const first = await agent(dirA, { publishDir })
   const { infoHash: torrent } = await until(first.link, seeding)
-  const other = await agent(there)
+  const other = await agent(dirB)
   const magnet = `magnet:?xt=urn:btih:${torrent}&x.pe=${first.peer}`
-  await other.link.ask({ command: 'add', source: { kind: 'magnet', magnet } })
+  await other.link.request({ command: 'add', source: { kind: 'magnet', magnet } })
   await until(other.link, seeding)
   await first.stop()
   await writeFile(path, 'the other version')
   // Restart without --publish-dir, so that the stale torrent is not removed.
-  const { link } = await agent(here)
-  await link.ask({ command: 'add-peers', torrent, peers: [other.peer] }).catch(() => {})
+  const { link } = await agent(dirA)
+  await link.request({ command: 'add-peers', torrent, peers: [other.peer] }).catch(() => {})
   const { problem } = await until(link, (row) => row.problem !== null || seeding(row))
   assert.match(problem ?? '', /files have changed since it was published/)
   assert.equal(await readFile(path, 'utf8'), 'the other version')
 })
 
 test('hybrid torrents of an earlier version keep their info-hash until their content changes', async (t) => {
-  const home = await folder(t)
-  const publishDir = join(home, 'public')
+  const baseDir = await folder(t)
+  const publishDir = join(baseDir, 'public')
   const names = ['same', 'touched', 'edited']
   await mkdir(publishDir)
-  const old = await agent(home, { shareDirs: [publishDir] })
+  const old = await agent(baseDir, { shareDirs: [publishDir] })
   const hashes: string[] = []
   for (const name of names) {
     await writeFile(join(publishDir, name), name)
     const path = join(publishDir, name)
-    hashes.push((await old.link.ask({ command: 'publish', path, version: 'hybrid' })).infoHash)
+    hashes.push((await old.link.request({ command: 'publish', path, version: 'hybrid' })).infoHash)
   }
   await old.stop()
   // Gives each record the `origin` that --publish-dir wrote in the earlier version.
   for (const [i, name] of names.entries()) {
-    const [path, record] = [join(publishDir, name), join(home, `data/torrents/${hashes[i]}.json`)]
+    const [path, record] = [join(publishDir, name), join(baseDir, `data/torrents/${hashes[i]}.json`)]
     const { size, mtimeNs } = await stat(path, { bigint: true })
     const origin = { path, look: hash('sha256', `,${size},${mtimeNs}`) }
     await writeFile(record, JSON.stringify({ ...JSON.parse(await readFile(record, 'utf8')), origin }))
@@ -107,17 +107,17 @@ test('hybrid torrents of an earlier version keep their info-hash until their con
   await utimes(join(publishDir, 'touched'), 1, 1)
   await appendFile(join(publishDir, 'edited'), '!')
   const startedAt = Date.now()
-  const { link } = await agent(home, { publishDir })
+  const { link } = await agent(baseDir, { publishDir })
   for (const name of ['touched', 'edited'])
     await until(link, (row) => row.name === name && row.addedAt >= startedAt && seeding(row))
-  const { torrents } = await link.ask({ command: 'list' })
+  const { torrents } = await link.request({ command: 'list' })
   const [same, touched, edited] = names.map((name) => torrents.find((row) => row.name === name)!.infoHash)
   assert.deepEqual([same, touched, torrents.length], [hashes[0], hashes[1], 3])
-  assert.doesNotMatch((await link.ask({ command: 'export', torrent: edited! })).magnet, /btmh/)
+  assert.doesNotMatch((await link.request({ command: 'export', torrent: edited! })).magnet, /btmh/)
 })
 
 test('rejects a publish directory that contains the data or download directory', async (t) => {
-  const home = await folder(t)
-  await assert.rejects(agent(home, { publishDir: home }), /--data-dir is inside --publish-dir/)
-  await assert.rejects(agent(home, { publishDir: join(home, 'files') }), /--download-dir is inside/)
+  const baseDir = await folder(t)
+  await assert.rejects(agent(baseDir, { publishDir: baseDir }), /--data-dir is inside --publish-dir/)
+  await assert.rejects(agent(baseDir, { publishDir: join(baseDir, 'files') }), /--download-dir is inside/)
 })

@@ -50,8 +50,8 @@ export type PublishOptions = {
  */
 type ScannedEntry = {
   readonly look: string | Error
-  looks: number
-  done: boolean
+  scans: number
+  isHandled: boolean
   /** The info-hash of the hybrid torrent that it had until its files were touched. */
   hybridHash?: string | undefined
 }
@@ -63,8 +63,8 @@ type ScannedEntry = {
 export async function openPublishDir(path: string, config: AgentConfig): Promise<string> {
   await makeFolder(path)
   const folder = await realpath(path)
-  const own = { 'data-dir': config.dataDir, 'download-dir': config.downloadDir, 'watch-dir': config.watchDir }
-  for (const [flag, other] of Object.entries(own))
+  const reservedDirs = { 'data-dir': config.dataDir, 'download-dir': config.downloadDir, 'watch-dir': config.watchDir }
+  for (const [flag, other] of Object.entries(reservedDirs))
     if (other !== null && isWithin(await realpath(other), folder))
       throw new UsageError(
         `--${flag} is inside --publish-dir, so its contents would be published; choose another directory`,
@@ -87,7 +87,7 @@ export async function publishFolder(options: PublishOptions): Promise<void> {
       for (const [path, one] of seen) if (!signal.aborted) await publishIfStable(options, path, one)
     } catch (error) {
       // The directory may be temporarily missing, as with a disconnected disk. Retry at the next scan.
-      log.debug({ folder, why: (error as Error).message }, 'cannot scan the publish directory')
+      log.debug({ folder, reason: (error as Error).message }, 'cannot scan the publish directory')
     }
     await pause(delayMs)
   }
@@ -101,13 +101,13 @@ async function scanDirectory(
   for (const name of await readdir(folder)) {
     if (isHidden(name)) continue
     const path = join(folder, name)
-    const [look, last] = [await computeFingerprint(path), before.get(path)]
-    const same = last !== undefined && String(last.look) === String(look)
+    const [fingerprint, last] = [await computeFingerprint(path), before.get(path)]
+    const same = last !== undefined && String(last.look) === String(fingerprint)
     seen.set(
       path,
       same
-        ? { ...last, looks: last.looks + 1 }
-        : { look, looks: 0, done: false, hybridHash: last?.hybridHash },
+        ? { ...last, scans: last.scans + 1 }
+        : { look: fingerprint, scans: 0, isHandled: false, hybridHash: last?.hybridHash },
     )
   }
   return seen
@@ -127,7 +127,7 @@ async function removeStale(options: PublishOptions, seen: ReadonlyMap<string, Sc
   for (const { infoHash, infoHashV2, folder, origin } of options.torrents()) {
     if (origin === null || folder !== options.folder) continue
     const now = seen.get(origin.path)
-    if (now?.look === origin.look) now.done = true
+    if (now?.look === origin.look) now.isHandled = true
     else {
       if (now !== undefined) now.hybridHash = infoHashV2 === null ? undefined : infoHash
       await options.remove(infoHash)
@@ -140,19 +140,19 @@ async function removeStale(options: PublishOptions, seen: ReadonlyMap<string, Sc
 }
 
 async function publishIfStable(options: PublishOptions, path: string, one: ScannedEntry): Promise<void> {
-  const { look, looks } = one
-  if (one.done || looks % RETRY_AFTER_SCANS !== 1) return
-  if (options.torrents().some((torrent) => pathsOf(torrent).some((its) => isWithin(its, path)))) return
+  const { look: fingerprint, scans } = one
+  if (one.isHandled || scans % RETRY_AFTER_SCANS !== 1) return
+  if (options.torrents().some((torrent) => pathsOf(torrent).some((torrentPath) => isWithin(torrentPath, path)))) return
   try {
-    if (look instanceof Error) throw look
+    if (fingerprint instanceof Error) throw fingerprint
     options.log.info(
-      { path, magnet: await options.publish({ path, look }, one.hybridHash) },
+      { path, magnet: await options.publish({ path, look: fingerprint }, one.hybridHash) },
       'published from the publish directory',
     )
-    one.done = true
+    one.isHandled = true
   } catch (error) {
-    if (looks === 1 && !options.signal.aborted)
-      options.log.warn({ path, why: (error as Error).message }, 'cannot publish')
+    if (scans === 1 && !options.signal.aborted)
+      options.log.warn({ path, reason: (error as Error).message }, 'cannot publish')
   }
 }
 

@@ -9,8 +9,8 @@ import { agent, folder, until } from '../whole.case.ts'
 const magnet = (name: string): string => `magnet:?xt=urn:btih:${name.repeat(40)}&dn=${name}`
 
 test('every valid file and link is added, and existing files keep their content', async (t) => {
-  const home = await folder(t)
-  const watchDir = join(home, 'watched')
+  const baseDir = await folder(t)
+  const watchDir = join(baseDir, 'watched')
   const torrent = await readFile(new URL('../../wire/testdata/metainfo/v1.torrent', import.meta.url))
   await mkdir(watchDir)
   await symlink('nowhere', join(watchDir, '0.torrent'))
@@ -21,7 +21,7 @@ test('every valid file and link is added, and existing files keep their content'
     'c.magnet': `junk\n${magnet('c')}`,
   }
   for (const [name, content] of Object.entries(files)) await writeFile(join(watchDir, name), content)
-  const { link, stop } = await agent(home, { watchDir })
+  const { link, stop } = await agent(baseDir, { watchDir })
   for (const name of ['a', 'b', 'c']) await until(link, (row) => row.name === name)
   await stop()
   const names = ['0.torrent', 'a.torrent.2.added', 'a.torrent.added', 'b.MAGNET.added', 'c.magnet']

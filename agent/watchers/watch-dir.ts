@@ -25,7 +25,7 @@ export type WatchOptions = {
 export async function watchFolder({ folder, add, log }: WatchOptions): Promise<() => Promise<void>> {
   await makeFolder(folder)
   /** Files that are still there: their version at the last scan, and whether that version is dealt with. */
-  const seen = new Map<string, { readonly version: string; readonly done: boolean }>()
+  const seen = new Map<string, { readonly version: string; readonly isHandled: boolean }>()
 
   const processFile = async (name: string): Promise<void> => {
     const path = join(folder, name)
@@ -33,8 +33,8 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
     const version = versionOf(stats)
     const before = seen.get(name)
     const stable = before?.version === version
-    if (!stats.isFile() || (stable && before.done)) return
-    seen.set(name, { version, done: stable })
+    if (!stats.isFile() || (stable && before.isHandled)) return
+    seen.set(name, { version, isHandled: stable })
     const isMagnet = /\.magnet$/i.test(name)
     // A half-written link can be valid, unlike a half-written .torrent file.
     if (isMagnet && !stable) return
@@ -46,17 +46,17 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
     } catch (error) {
       // Reported only once the file has stopped changing: it may still be written.
       if (stable)
-        log.warn({ path, why: (error as Error).message }, 'cannot add a file from the watch directory')
+        log.warn({ path, reason: (error as Error).message }, 'cannot add a file from the watch directory')
       return
     }
     log.info({ path }, 'added from the watch directory')
-    seen.set(name, { version, done: true })
+    seen.set(name, { version, isHandled: true })
     if (versionOf(await stat(path)) !== version) return
     await markAdded(path).then(
       () => seen.delete(name),
       (error: Error) =>
         log.warn(
-          { path, why: error.message },
+          { path, reason: error.message },
           'cannot rename the file; it may be added again at the next start',
         ),
     )

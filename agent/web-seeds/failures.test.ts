@@ -15,9 +15,9 @@ const blocked = (failures: Failures): number[] => [...failures.unavailable()].so
 
 test('four corrupt pieces block a file permanently, except for pieces shared with adjacent files', () => {
   const failures = new Failures(contents, () => {})
-  for (const piece of [1, 2, 3]) failures.wrongPiece(piece)
+  for (const piece of [1, 2, 3]) failures.onCorruptPiece(piece)
   assert.deepEqual(blocked(failures), [1, 2, 3])
-  failures.wrongPiece(4)
+  failures.onCorruptPiece(4)
   failures.retry(Number.POSITIVE_INFINITY)
   assert.deepEqual(blocked(failures), [1, 2, 3, 4, 5, 6, 7, 8, 9])
 })

@@ -2,10 +2,10 @@
 // request is retried with backoff. A piece that failed the hash check is not requested again.
 
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
-import { stretchesOf } from './ranges.ts'
+import { fileRangesOf } from './ranges.ts'
 
 /** After this many wrong pieces inside one file, the rest of the file is not requested either. */
-const MAX_WRONG_PIECES = 4
+const MAX_CORRUPT_PIECES = 4
 const MIN_BACKOFF_MS = 10_000
 const MAX_BACKOFF_MS = 3_600_000
 
@@ -32,7 +32,7 @@ export class Failures {
   private readonly blocks = new Map<number, number>()
   private readonly requests = new Map<number, FailedRequest>()
   /** By file: the last wrong piece, whether other files share it, and the count of unshared ones. */
-  private readonly wrong = new Map<number, { piece: number; shared: boolean; count: number }>()
+  private readonly corruptPieces = new Map<number, { piece: number; shared: boolean; count: number }>()
 
   constructor(contents: Contents, onChange: (piece: number, available: boolean) => void) {
     this.contents = contents
@@ -78,19 +78,19 @@ export class Failures {
     }
   }
 
-  wrongPiece(piece: number): void {
+  onCorruptPiece(piece: number): void {
     const { contents } = this
     const stretches = [
-      ...stretchesOf(contents, piece * contents.pieceLengthBytes, pieceBytes(contents, piece)),
+      ...fileRangesOf(contents, piece * contents.pieceLengthBytes, pieceBytes(contents, piece)),
     ]
     const shared = stretches.length > 1
     this.count({ first: piece, last: piece }, 1)
     for (const { file } of stretches) {
-      const before = this.wrong.get(file)
+      const before = this.corruptPieces.get(file)
       if (shared && before !== undefined) continue
       const count = (before?.count ?? 0) + Number(!shared)
-      this.wrong.set(file, { piece, shared, count })
-      if (count !== MAX_WRONG_PIECES) continue
+      this.corruptPieces.set(file, { piece, shared, count })
+      if (count !== MAX_CORRUPT_PIECES) continue
       // The first and last pieces can still be right, and the neighboring files need them.
       const { offsetBytes, lengthBytes } = contents.files[file]!
       this.count(
@@ -103,7 +103,7 @@ export class Failures {
   /** A description of each file's failure, by file index. */
   problems(): Map<number, string> {
     const problems = new Map<number, string>()
-    for (const [file, { piece, shared }] of this.wrong)
+    for (const [file, { piece, shared }] of this.corruptPieces)
       problems.set(
         file,
         `piece ${piece}${shared ? ', which it shares with other files,' : ''} fails the hash check`,
@@ -116,12 +116,12 @@ export class Failures {
     return Math.floor(offsetBytes / this.contents.pieceLengthBytes)
   }
 
-  private count({ first, last }: Pieces, by: 1 | -1): void {
+  private count({ first, last }: Pieces, delta: 1 | -1): void {
     for (let piece = first; piece <= last; piece++) {
-      const count = (this.blocks.get(piece) ?? 0) + by
+      const count = (this.blocks.get(piece) ?? 0) + delta
       if (count === 0) this.blocks.delete(piece)
       else this.blocks.set(piece, count)
-      if (count === Number(by === 1)) this.onChange(piece, count === 0)
+      if (count === Number(delta === 1)) this.onChange(piece, count === 0)
     }
   }
 }

@@ -3,7 +3,7 @@
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 
 /** `lengthBytes` of a file from `fromBytes` on. `atBytes` is their offset in the range that was mapped. */
-export type Stretch = {
+export type FileRange = {
   readonly file: number
   readonly fromBytes: number
   readonly lengthBytes: number
@@ -11,11 +11,11 @@ export type Stretch = {
 }
 
 /** The parts of files in a range of the torrent, in order. Padding, which is all zeros, is left out. */
-export function* stretchesOf(
+export function* fileRangesOf(
   { files }: Contents,
   offsetBytes: number,
   lengthBytes: number,
-): Iterable<Stretch> {
+): Iterable<FileRange> {
   const end = offsetBytes + lengthBytes
   // Binary search for the last file that starts at or before the range.
   let [low, high] = [0, files.length - 1]

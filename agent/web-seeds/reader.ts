@@ -5,9 +5,9 @@ import type { Agent, IncomingMessage } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { open, reasonOf, retryAfter } from '../discovery/fetch.ts'
-import type { Reach } from '../discovery/address-policy.ts'
-import type { Allowance } from '../peer/rate-limit.ts'
-import { type Stretch, urlOf } from './ranges.ts'
+import type { AddressPolicy } from '../discovery/address-policy.ts'
+import type { RateLimiter } from '../peer/rate-limit.ts'
+import { type FileRange, urlOf } from './ranges.ts'
 
 const MIB = 1024 * 1024
 /** The range length grows while responses are read to their end, and shrinks when one is abandoned. */
@@ -25,14 +25,14 @@ const SERVER_STATUSES = [408, 429, 503]
 export type ReaderOptions = {
   readonly url: string
   readonly contents: Contents
-  readonly reach: Reach
+  readonly addressPolicy: AddressPolicy
   readonly userAgent: string
   /** Connection pools by protocol. */
   readonly agents: Readonly<Record<string, Agent>>
   /** The download limit. The reader spends it on the bytes that it discards. */
-  readonly allowance: Allowance
+  readonly limiter: RateLimiter
   /** Whether the piece will probably be read. A range ends before the first piece that will not. */
-  readonly needs: (piece: number) => boolean
+  readonly isNeeded: (piece: number) => boolean
   /** Called when the server sends a whole file instead of a range. */
   readonly onRangeIgnored: () => void
 }
@@ -72,7 +72,7 @@ type Body = {
 }
 
 export class Reader {
-  private readonly o: ReaderOptions
+  private readonly options: ReaderOptions
   private readonly host: string
   private readonly closing = new AbortController()
   private body: Body | null = null
@@ -80,12 +80,12 @@ export class Reader {
   private timedOut = false
 
   constructor(options: ReaderOptions) {
-    this.o = options
+    this.options = options
     this.host = new URL(options.url).hostname
   }
 
   /** Copies a stretch to `into` at `stretch.atBytes`. Rejects with `FileError` or `ServerError`. */
-  async read({ file, fromBytes, lengthBytes, atBytes }: Stretch, into: Buffer): Promise<void> {
+  async read({ file, fromBytes, lengthBytes, atBytes }: FileRange, into: Buffer): Promise<void> {
     const end = fromBytes + lengthBytes
     try {
       for (let from = fromBytes; from < end; ) {
@@ -133,7 +133,7 @@ export class Reader {
 
   /** Requests the bytes from `from` to `minEnd`, and as many of the following ones as are needed. */
   private async request(file: number, from: number, minEnd: number): Promise<Body> {
-    const { url, contents, reach, agents, userAgent } = this.o
+    const { url, contents, addressPolicy, agents, userAgent } = this.options
     const size = contents.files[file]!.lengthBytes
     const wantedEnd = Math.max(minEnd, this.rangeEnd(file, from))
     const headers = {
@@ -143,8 +143,8 @@ export class Reader {
     }
     // A signal for each request: listeners on the reader's own signal would pile up.
     const signal = AbortSignal.any([this.closing.signal])
-    const { answer: response } = await this.withTimeout(
-      open(urlOf(url, contents, file), { reach, agents, headers, signal }),
+    const { response: response } = await this.withTimeout(
+      open(urlOf(url, contents, file), { addressPolicy, agents, headers, signal }),
     )
     const range = rangeOf(response, from, size, this.host)
     if (range instanceof Error) {
@@ -152,18 +152,18 @@ export class Reader {
       throw range
     }
     const partial = response.statusCode === 206
-    if (!partial && range.end === size && wantedEnd - from < size) this.o.onRangeIgnored()
+    if (!partial && range.end === size && wantedEnd - from < size) this.options.onRangeIgnored()
     const chunks = response[Symbol.asyncIterator]()
     this.body = { file, response, chunks, partial, ...range, buffered: Buffer.alloc(0), deliveredBytes: 0 }
     return this.body
   }
 
   private rangeEnd(file: number, from: number): number {
-    const { pieceLengthBytes, files } = this.o.contents
+    const { pieceLengthBytes, files } = this.options.contents
     const { offsetBytes, lengthBytes } = files[file]!
     const limit = offsetBytes + Math.min(lengthBytes, from + this.rangeBytes)
     let piece = Math.floor((offsetBytes + from) / pieceLengthBytes) + 1
-    while (piece * pieceLengthBytes < limit && this.o.needs(piece)) piece++
+    while (piece * pieceLengthBytes < limit && this.options.isNeeded(piece)) piece++
     return Math.min(lengthBytes, piece * pieceLengthBytes - offsetBytes)
   }
 
@@ -176,7 +176,7 @@ export class Reader {
     }
     this.closing.signal.throwIfAborted()
     if (next !== null && !body.partial)
-      throw tooShort(body.position, this.o.contents.files[body.file]!.lengthBytes)
+      throw tooShort(body.position, this.options.contents.files[body.file]!.lengthBytes)
     if (body.deliveredBytes < MIN_PROGRESS_BYTES)
       throw new ServerError(`${this.host} sent a truncated response`)
     this.drop()
@@ -197,9 +197,9 @@ export class Reader {
   }
 
   private async throttle(bytes: number): Promise<void> {
-    const { allowance } = this.o
-    allowance.spend(bytes)
-    const waitMs = allowance.waitMs(performance.now())
+    const { limiter } = this.options
+    limiter.spend(bytes)
+    const waitMs = limiter.waitMs(performance.now())
     if (waitMs > 0) await sleep(waitMs, null, { signal: this.closing.signal })
   }
 

@@ -17,13 +17,13 @@ import type { PeerTransport, TransportListener } from '../peer/transport/transpo
 import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import type { Failures } from './failures.ts'
 import { FileError, Reader, type ReaderOptions, type ServerError } from './reader.ts'
-import { stretchesOf } from './ranges.ts'
+import { fileRangesOf } from './ranges.ts'
 
 /** Maximum number of queued block requests, about 16 MiB. */
 const MAX_QUEUED_REQUESTS = 1000
 const KEEP_ALIVE = Buffer.alloc(4)
 const IGNORED: PeerMessages = {
-  ...{ short: () => {}, long: () => {}, blockBegins: () => {}, blockBytes: () => true, blockEnds: () => {} },
+  ...{ onShortMessage: () => {}, onLongMessage: () => {}, onBlockStart: () => {}, onBlockData: () => true, onBlockEnd: () => {} },
 }
 
 /** The host of a URL without brackets, as peer addresses are written. */
@@ -34,7 +34,7 @@ type Block = {
   readonly begin: number
   readonly length: number
   /** A cancelled request must still get a `reject` message (BEP 6). */
-  cancelled: boolean
+  canceled: boolean
 }
 
 export class WebSeed implements PeerTransport {
@@ -43,15 +43,15 @@ export class WebSeed implements PeerTransport {
   readonly port = 0
   readonly incoming = true
   readonly encrypted: boolean
-  readonly waitingBytes = 0
-  hears: TransportListener = { bytes: () => {}, closed: () => {} }
+  readonly bufferedBytes = 0
+  listener: TransportListener = { onData: () => {}, closed: () => {} }
   /** The error that ended the session. Null if it is still open or the torrent closed it. */
   failure: ServerError | null = null
   /** Called once when the session closes. */
   ended: () => void = () => {}
   /** Block payload bytes received. */
   receivedBytes = 0
-  private readonly o: ReaderOptions
+  private readonly options: ReaderOptions
   private readonly failures: Failures
   private readonly reader: Reader
   private closed = false
@@ -63,19 +63,19 @@ export class WebSeed implements PeerTransport {
   private paused: PromiseWithResolvers<void> | null = null
 
   constructor(options: ReaderOptions, failures: Failures) {
-    this.o = options
+    this.options = options
     this.failures = failures
     this.reader = new Reader(options)
     this.address = addressOf(options.url)
     this.encrypted = new URL(options.url).protocol === 'https:'
-    this.decoder = new PeerDecoder({ ...IGNORED, short: (...args) => this.onMessage(...args) }, null)
+    this.decoder = new PeerDecoder({ ...IGNORED, onShortMessage: (...args) => this.onMessage(...args) }, null)
   }
 
   /** Sends `have all` and the extension handshake. */
-  introduce(): void {
+  sendInitialMessages(): void {
     this.deliverShort(MESSAGE.haveAll)
     const extended = encodeExtendedHandshake({
-      ...{ client: 'web seed', name: '', requestsMost: MAX_QUEUED_REQUESTS, uploadOnly: true },
+      ...{ client: 'web seed', name: '', maxRequests: MAX_QUEUED_REQUESTS, uploadOnly: true },
       ...{ metadata: 0, pex: 0, port: 0, yourAddress: null, metadataBytes: 0 },
     })
     this.deliver(Buffer.from(encodeLong(MESSAGE.extended, extended)))
@@ -96,7 +96,7 @@ export class WebSeed implements PeerTransport {
 
   // Messages from the torrent.
 
-  gather(): void {}
+  cork(): void {}
 
   send(): void {}
 
@@ -107,14 +107,14 @@ export class WebSeed implements PeerTransport {
 
   private onMessage(kind: number, piece: number, begin: number, length: number): void {
     if (kind === MESSAGE.request) {
-      this.requests.push({ piece, begin, length, cancelled: false })
+      this.requests.push({ piece, begin, length, canceled: false })
       if (this.fetching) return
       this.fetching = true
       // Defer, so that the other requests from this event loop iteration are queued first.
       setImmediate(() => void this.fetchAll())
     } else if (kind === MESSAGE.cancel) {
-      const block = this.requests.find((one) => one.piece === piece && one.begin === begin && !one.cancelled)
-      if (block !== undefined) block.cancelled = true
+      const block = this.requests.find((one) => one.piece === piece && one.begin === begin && !one.canceled)
+      if (block !== undefined) block.canceled = true
     }
   }
 
@@ -132,7 +132,7 @@ export class WebSeed implements PeerTransport {
     this.closed = true
     this.reader.close()
     this.resume()
-    this.hears.closed(this.failure?.message ?? 'closed')
+    this.listener.closed(this.failure?.message ?? 'closed')
     this.ended()
   }
 
@@ -140,9 +140,9 @@ export class WebSeed implements PeerTransport {
 
   private async fetchAll(): Promise<void> {
     while (this.requests.length > 0 && !this.closed) {
-      const { piece, begin, length, cancelled } = this.requests.shift()!
+      const { piece, begin, length, canceled } = this.requests.shift()!
       const fetched =
-        !cancelled && this.failures.isAvailable(piece) && (await this.fetch(piece, begin, length))
+        !canceled && this.failures.isAvailable(piece) && (await this.fetch(piece, begin, length))
       while (this.paused !== null) await this.paused.promise
       if (fetched) this.deliver(this.message.subarray(0, BLOCK_HEAD_BYTES + length))
       else this.deliverShort(MESSAGE.reject, piece, begin, length)
@@ -152,15 +152,15 @@ export class WebSeed implements PeerTransport {
 
   /** Assembles a block in `message`. Resolves with false if that fails. */
   private async fetch(piece: number, begin: number, length: number): Promise<boolean> {
-    const { contents } = this.o
+    const { contents } = this.options
     encodeBlockHead(this.message, 0, piece, begin, length)
     const block = this.message.subarray(BLOCK_HEAD_BYTES).fill(0)
-    for (const stretch of stretchesOf(contents, piece * contents.pieceLengthBytes + begin, length))
+    for (const range of fileRangesOf(contents, piece * contents.pieceLengthBytes + begin, length))
       try {
-        await this.reader.read(stretch, block)
-        this.failures.delivered(stretch.file, stretch.fromBytes + stretch.lengthBytes)
+        await this.reader.read(range, block)
+        this.failures.delivered(range.file, range.fromBytes + range.lengthBytes)
       } catch (error) {
-        if (!this.closed) this.fail(stretch.file, error as FileError | ServerError)
+        if (!this.closed) this.fail(range.file, error as FileError | ServerError)
         return false
       }
     this.receivedBytes += length
@@ -184,6 +184,6 @@ export class WebSeed implements PeerTransport {
   }
 
   private deliver(message: Buffer): void {
-    if (!this.closed) this.hears.bytes(message, 0, message.length)
+    if (!this.closed) this.listener.onData(message, 0, message.length)
   }
 }

@@ -14,8 +14,8 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
 import { Disk } from '../storage/io/disk.ts'
-import { newReach } from '../discovery/address-policy.ts'
-import { openPeers } from '../engine/peer-manager.ts'
+import { newAddressPolicy } from '../discovery/address-policy.ts'
+import { openPeerManager } from '../engine/peer-manager.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import { hash } from '../storage/hashing/hash.ts'
 
@@ -66,23 +66,23 @@ type Download = { readonly run: TorrentRun; readonly complete: Promise<void>; re
 async function download(
   t: TestContext,
   urls: readonly string[],
-  named = urls,
-  wanted: number[] | null = null,
+  allowedUrls = urls,
+  filePriorities: number[] | null = null,
 ): Promise<Download> {
   const folder = await mkdtemp(join(tmpdir(), 'skep-web-seeds-'))
   const disk = new Disk({ memoryBytes: 4 * 1024 * 1024 })
-  const peers = await openPeers({ disk, listenHost: '127.0.0.1', listenPort: 0 })
+  const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0 })
   t.after(async () => {
     await peers.stop()
     await disk.close()
     await rm(folder, { recursive: true })
   })
-  const what = contents()
+  const torrent = contents()
   const { promise, resolve } = Promise.withResolvers<void>()
   const run = await peers.open({
-    ...{ infoHashes: [what.infoHashV1!], contents: what, folder, on: { complete: resolve } },
-    wanted,
-    webSeeds: { urls, reach: newReach(named), userAgent: 'Skep/1' },
+    ...{ infoHashes: [torrent.infoHashV1!], contents: torrent, folder, events: { onComplete: resolve } },
+    filePriorities,
+    webSeeds: { urls, addressPolicy: newAddressPolicy(allowedUrls), userAgent: 'Skep/1' },
   })
   run.webSeeds!.tick(performance.now())
   return { run, complete: promise, folder }
@@ -99,35 +99,35 @@ test('downloads all files with range requests from a plain HTTP server', async (
 })
 
 test('reports corrupt pieces from one server and downloads them from another', async (t) => {
-  let lies = 0
-  const lying = await serve(t, 'localhost', (request, response) => {
+  let corruptResponses = 0
+  const corrupting = await serve(t, 'localhost', (request, response) => {
     const { end } = response
     response.end = ((bytes: Buffer) =>
       end.call(response, Buffer.alloc(bytes?.length ?? 0, 1), 'latin1')) as never
-    lies++
+    corruptResponses++
     honest(request, response)
   })
-  const got = await download(t, [lying, await serve(t, '127.0.0.1', honest)])
-  await assertDownloaded(got)
-  assert.ok(lies > 0)
-  assert.match(got.run.webSeeds!.view[0]!.failedFiles[0]!.problem, /fails the hash check/)
+  const result = await download(t, [corrupting, await serve(t, '127.0.0.1', honest)])
+  await assertDownloaded(result)
+  assert.ok(corruptResponses > 0)
+  assert.match(result.run.webSeeds!.view[0]!.failedFiles[0]!.problem, /fails the hash check/)
 })
 
 test('waits for `Retry-After` before retrying a server that responds with 503', async (t) => {
-  let asked = 0
+  let requestCount = 0
   const url = await serve(t, '127.0.0.1', (request, response) => {
-    if (asked++ > 0) honest(request, response)
+    if (requestCount++ > 0) honest(request, response)
     else response.writeHead(503, { 'retry-after': '60' }).end()
   })
-  const got = await download(t, [url])
-  const seeds = got.run.webSeeds!
+  const result = await download(t, [url])
+  const seeds = result.run.webSeeds!
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
   assert.equal(seeds.view[0]!.problem, '127.0.0.1 responded with HTTP status 503')
   seeds.tick(performance.now() + 50_000)
-  assert.equal(got.run.connections.size, 0)
+  assert.equal(result.run.connections.size, 0)
   seeds.tick(performance.now() + 61_000)
-  await assertDownloaded(got)
-  assert.ok(asked > 1)
+  await assertDownloaded(result)
+  assert.ok(requestCount > 1)
 })
 
 test('disconnects from a server that sends more than the requested range', async (t) => {
@@ -153,7 +153,7 @@ test('does not contact a loopback URL that comes from the torrent', async (t) =>
 
 /** Waits until the torrent has `count` pieces and no request is outstanding. */
 async function settled({ torrent }: TorrentRun, count: number): Promise<void> {
-  while (torrent.havePieces < count || [...torrent.peers.values()].some(({ asked }) => asked > 0))
+  while (torrent.havePieces < count || [...torrent.peers.values()].some(({ outstanding: requestCount }) => requestCount > 0))
     await setTimeout(5)
   assert.equal(torrent.havePieces, count)
 }
@@ -161,13 +161,13 @@ async function settled({ torrent }: TorrentRun, count: number): Promise<void> {
 const PIECES = Math.ceil(DATA.length / PIECE_BYTES)
 const isSmall = ({ url }: IncomingMessage): boolean => url!.includes('/sub/')
 
-for (const [what, handler, problem] of [
+for (const [torrent, handler, problem] of [
   ['missing', (_, response) => response.writeHead(404).end(), /^HTTP status 404$/],
   ['a server error', (_, response) => response.writeHead(500).end(), /^HTTP status 500$/],
   ['too short', (_, response) => response.end('sorry'), /has 5 bytes instead of 100/],
   ['changed', (_, response) => response.end(Buffer.alloc(100)), /piece 6, which it shares .* hash check/],
 ] as [string, RequestHandler, RegExp][])
-  test(`a file that is ${what} is reported once, and all other pieces arrive`, async (t) => {
+  test(`a file that is ${torrent} is reported once, and all other pieces arrive`, async (t) => {
     let requests = 0
     const url = await serve(t, '127.0.0.1', (request, response) => {
       requests += Number(isSmall(request))
@@ -187,12 +187,12 @@ test('a missing file is retried after its backoff', async (t) => {
   const url = await serve(t, '127.0.0.1', (request, response) =>
     missing && isSmall(request) ? response.writeHead(404).end() : honest(request, response),
   )
-  const got = await download(t, [url])
-  await settled(got.run, PIECES - 1)
+  const result = await download(t, [url])
+  await settled(result.run, PIECES - 1)
   missing = false
-  got.run.webSeeds!.tick(performance.now() + 11_000)
-  await assertDownloaded(got)
-  assert.equal(got.run.webSeeds!.view[0]!.failedFilesCount, 0)
+  result.run.webSeeds!.tick(performance.now() + 11_000)
+  await assertDownloaded(result)
+  assert.equal(result.run.webSeeds!.view[0]!.failedFilesCount, 0)
 })
 
 test('a file that breaks the connection does not block the other files', async (t) => {

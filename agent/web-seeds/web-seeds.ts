@@ -7,9 +7,9 @@ import { Agent as HttpsAgent } from 'node:https'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { WebSeedRow } from '@skep/wire/agent/control.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
-import type { Reach } from '../discovery/address-policy.ts'
+import type { AddressPolicy } from '../discovery/address-policy.ts'
 import type { PeerTransport } from '../peer/transport/transport.ts'
-import type { Allowances } from '../peer/peer-connection.ts'
+import type { PeerLimiters } from '../peer/peer-connection.ts'
 import type { PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
 import { backoffMs, Failures } from './failures.ts'
@@ -22,14 +22,14 @@ const MAX_LISTED_FILES = 100
 /** The running torrent that the web seeds serve. */
 export type WebSeedHost = {
   /** True if the torrent is running and still needs pieces. */
-  readonly wants: boolean
+  readonly needsPieces: boolean
   readonly torrent: Torrent
   /** The peer number that `met` assigned most recently. */
   readonly lastPeer: PeerNumber
   admits(address: string): boolean
-  allowancesOf(address: string): Allowances
-  met(messenger: PeerTransport, handshake: Handshake): void
-  hear(event: TorrentEvent): void
+  limitersOf(address: string): PeerLimiters
+  onHandshake(transport: PeerTransport, handshake: Handshake): void
+  handleEvent(event: TorrentEvent): void
 }
 
 type WebSeedSlot = {
@@ -50,20 +50,20 @@ export type WebSeedsOptions = {
   readonly urls: readonly string[]
   readonly contents: Contents
   readonly infoHash: Uint8Array
-  readonly reach: Reach
+  readonly addressPolicy: AddressPolicy
   readonly userAgent: string
 }
 
 export class WebSeeds {
-  private readonly o: WebSeedsOptions
-  private readonly to: WebSeedHost
+  private readonly options: WebSeedsOptions
+  private readonly host: WebSeedHost
   private readonly slots: WebSeedSlot[] = []
   /** Connection pools by protocol, created on first use. */
   private agents: Readonly<Record<string, HttpAgent>> | null = null
 
   constructor(options: WebSeedsOptions, to: WebSeedHost) {
-    this.o = options
-    this.to = to
+    this.options = options
+    this.host = to
     this.add(options.urls)
   }
 
@@ -73,9 +73,9 @@ export class WebSeeds {
       if (this.slots.length === MAX_WEB_SEEDS) return
       if (!/^https?:$/.test(URL.parse(url)?.protocol ?? '') || this.slots.some((slot) => slot.url === url))
         continue
-      const files = new Failures(this.o.contents, (piece, available) => {
+      const files = new Failures(this.options.contents, (piece, available) => {
         if (slot.seed !== null)
-          this.to.hear({ kind: available ? 'have' : 'dont-have', peer: slot.peer, piece })
+          this.host.handleEvent({ kind: available ? 'have' : 'dont-have', peer: slot.peer, piece })
       })
       const slot: WebSeedSlot = {
         url,
@@ -93,22 +93,22 @@ export class WebSeeds {
 
   /** Called once per second. `nowMs` comes from a monotonic clock. */
   tick(nowMs: number): void {
-    if (!this.to.wants) return
+    if (!this.host.needsPieces) return
     for (const slot of this.slots) {
       if (slot.seed === null && nowMs >= slot.nextMs) this.connect(slot)
       slot.seed?.keepAlive()
       // Failed files are retried only when the server has nothing else to do.
-      if (this.to.torrent.peers.get(slot.peer)?.asked === 0) slot.files.retry(nowMs)
+      if (this.host.torrent.peers.get(slot.peer)?.outstanding === 0) slot.files.retry(nowMs)
     }
   }
 
   /** The web seed with this peer number has sent wrong bytes of the piece. */
-  wrongPiece(peer: PeerNumber, piece: number): void {
-    this.slots.find((slot) => slot.peer === peer)?.files.wrongPiece(piece)
+  onCorruptPiece(peer: PeerNumber, piece: number): void {
+    this.slots.find((slot) => slot.peer === peer)?.files.onCorruptPiece(piece)
   }
 
   get view(): readonly WebSeedRow[] {
-    const { contents } = this.o
+    const { contents } = this.options
     return this.slots.map(({ url, problem, seed, files }) => {
       const { origin, pathname } = new URL(url)
       const problems = [...files.problems()].sort(([a], [b]) => a - b)
@@ -125,22 +125,22 @@ export class WebSeeds {
   }
 
   private connect(slot: WebSeedSlot): void {
-    const { to } = this
+    const { host } = this
     const { url, files } = slot
     const address = addressOf(url)
-    if (!to.admits(address)) return
+    if (!host.admits(address)) return
     this.agents ??= {
       'http:': new HttpAgent({ keepAlive: true }),
       'https:': new HttpsAgent({ keepAlive: true }),
     }
     const identify = (): void =>
-      to.hear({ kind: 'web-seed', peer: slot.peer, ignoresRange: slot.ignoresRange })
+      host.handleEvent({ kind: 'web-seed', peer: slot.peer, ignoresRange: slot.ignoresRange })
     const options = {
-      ...this.o,
+      ...this.options,
       url,
       agents: this.agents,
-      allowance: to.allowancesOf(address).down,
-      needs: (piece: number) => to.torrent.picker.wants(piece) && files.isAvailable(piece),
+      limiter: host.limitersOf(address).down,
+      isNeeded: (piece: number) => host.torrent.picker.wants(piece) && files.isAvailable(piece),
       onRangeIgnored: () => {
         slot.ignoresRange = true
         identify()
@@ -151,11 +151,11 @@ export class WebSeeds {
     const peerId = Buffer.concat([Buffer.from('-WS0000-'), hash('sha1', url, 'buffer').subarray(0, 12)])
     slot.seed = seed
     seed.ended = (): void => this.ended(slot, seed)
-    to.met(seed, seed.handshake(this.o.infoHash, peerId))
-    slot.peer = to.lastPeer
+    host.onHandshake(seed, seed.handshake(this.options.infoHash, peerId))
+    slot.peer = host.lastPeer
     identify()
-    seed.introduce()
-    for (const piece of files.unavailable()) to.hear({ kind: 'dont-have', peer: slot.peer, piece })
+    seed.sendInitialMessages()
+    for (const piece of files.unavailable()) host.handleEvent({ kind: 'dont-have', peer: slot.peer, piece })
     seed.unchoke()
   }
 

@@ -15,6 +15,6 @@ test("watches the directory of a symlink's target, or the link's own directory i
   writeFileSync(join(folder, 'there/list'), '')
   symlinkSync('there/list', join(folder, 'link'))
   symlinkSync('nowhere/list', join(folder, 'broken'))
-  assert.equal(await new SettledFile(join(folder, 'link')).folder(signal), join(folder, 'there'))
-  assert.equal(await new SettledFile(join(folder, 'broken')).folder(signal), folder)
+  assert.equal(await new SettledFile(join(folder, 'link')).targetDirectory(signal), join(folder, 'there'))
+  assert.equal(await new SettledFile(join(folder, 'broken')).targetDirectory(signal), folder)
 })

@@ -19,16 +19,16 @@ const READ_TIMEOUT_MS = 10_000
 const CHUNK_BYTES = 1024 * 1024
 
 export type ReadText =
-  | { readonly kind: 'text'; readonly text: string; readonly stamp: string; readonly found: FileOwnership }
+  | { readonly kind: 'text'; readonly text: string; readonly stamp: string; readonly ownership: FileOwnership }
   /** The file has not changed since the given stamp. */
-  | { readonly kind: 'same' }
+  | { readonly kind: 'unchanged' }
   /** An error. `passes` is true if it may be transient. */
-  | { readonly kind: 'fault'; readonly fault: string; readonly passes: boolean }
+  | { readonly kind: 'error'; readonly error: string; readonly isTransient: boolean }
   | { readonly kind: 'stopped' }
 
 /** The file's permissions and owner. */
 type FileOwnership = { readonly mode: number; readonly uid: number }
-type FileStamp = { readonly stamp: string; readonly mtimeMs: number; readonly found: FileOwnership }
+type FileStamp = { readonly stamp: string; readonly mtimeMs: number; readonly ownership: FileOwnership }
 
 let hung = 0
 /**
@@ -37,7 +37,7 @@ let hung = 0
  */
 export const hungReads = (): number => hung
 
-const errorResult = (text: string, passes = false): ReadText => ({ kind: 'fault', fault: text, passes })
+const errorResult = (text: string, isTransient = false): ReadText => ({ kind: 'error', error: text, isTransient })
 
 export class SettledFile {
   private readonly path: string
@@ -54,29 +54,29 @@ export class SettledFile {
    * Returns the contents once the file has settled, or `same` if its stamp still equals `seen`. Never
    * rejects.
    */
-  text(signal: AbortSignal, seen = ''): Promise<ReadText> {
-    return this.guarded(signal, async () => {
-      const until = performance.now() + SETTLE_TIMEOUT_MS
+  text(signal: AbortSignal, lastStamp = ''): Promise<ReadText> {
+    return this.catchErrors(signal, async () => {
+      const deadline = performance.now() + SETTLE_TIMEOUT_MS
       for (let before = await this.stamp(signal); ; ) {
-        if (before.stamp === seen) return { kind: 'same' }
+        if (before.stamp === lastStamp) return { kind: 'unchanged' }
         await wait(SETTLE_MS, undefined, { signal })
         const now = await this.stamp(signal)
         if (now.stamp === before.stamp && isQuiet(now.mtimeMs)) {
-          const read = await this.bounded(readWhole(this.path, this.maxBytes), signal)
-          if (read.whole && read.stamp === now.stamp) return { kind: 'text', ...read }
+          const read = await this.withTimeout(readFileOnce(this.path, this.maxBytes), signal)
+          if (read.isComplete && read.stamp === now.stamp) return { kind: 'text', ...read }
         }
-        if (performance.now() > until) return errorResult('the file keeps changing', true)
+        if (performance.now() > deadline) return errorResult('the file keeps changing', true)
         before = now
       }
     })
   }
 
   /** Returns the current contents without waiting for the file to settle. Never rejects. */
-  now(signal: AbortSignal): Promise<ReadText> {
-    return this.guarded(signal, async () => {
+  readNow(signal: AbortSignal): Promise<ReadText> {
+    return this.catchErrors(signal, async () => {
       // Stat first, because merely opening a FIFO would unblock its writer.
       await this.stamp(signal)
-      return { kind: 'text', ...(await this.bounded(readWhole(this.path, this.maxBytes), signal)) }
+      return { kind: 'text', ...(await this.withTimeout(readFileOnce(this.path, this.maxBytes), signal)) }
     })
   }
 
@@ -84,13 +84,13 @@ export class SettledFile {
    * Returns the directory of the path's symlink target. Falls back to the path's own directory if resolving
    * fails or hangs.
    */
-  async folder(signal: AbortSignal): Promise<string> {
-    const own = dirname(resolve(this.path))
-    if (this.isHung) return own
-    return await this.bounded(realpath(this.path), signal).then(dirname, () => own)
+  async targetDirectory(signal: AbortSignal): Promise<string> {
+    const directory = dirname(resolve(this.path))
+    if (this.isHung) return directory
+    return await this.withTimeout(realpath(this.path), signal).then(dirname, () => directory)
   }
 
-  private async guarded(signal: AbortSignal, read: () => Promise<ReadText>): Promise<ReadText> {
+  private async catchErrors(signal: AbortSignal, read: () => Promise<ReadText>): Promise<ReadText> {
     // A hung read occupies a thread pool thread, so do not start another.
     if (this.isHung) return errorResult(TIMEOUT_MESSAGE, true)
     try {
@@ -106,10 +106,10 @@ export class SettledFile {
   }
 
   private stamp(signal: AbortSignal): Promise<FileStamp> {
-    return this.bounded(stampOf(this.path, this.maxBytes), signal)
+    return this.withTimeout(stampOf(this.path, this.maxBytes), signal)
   }
 
-  private async bounded<T>(reading: Promise<T>, signal: AbortSignal): Promise<T> {
+  private async withTimeout<T>(reading: Promise<T>, signal: AbortSignal): Promise<T> {
     const ended = new AbortController()
     const timeout = wait(READ_TIMEOUT_MS, undefined, {
       signal: AbortSignal.any([signal, ended.signal]),
@@ -128,11 +128,11 @@ export class SettledFile {
       if (!settled) {
         hung++
         this.isHung = true
-        const back = (): void => {
+        const onSettled = (): void => {
           hung--
           this.isHung = false
         }
-        reading.then(back, back)
+        reading.then(onSettled, onSettled)
       }
       throw error
     } finally {
@@ -164,29 +164,29 @@ function describe(found: BigIntStats, maxBytes: number): FileStamp {
   return {
     stamp: `${ino} ${size} ${mtimeNs} ${ctimeNs}`,
     mtimeMs: Number(mtimeNs / 1_000_000n),
-    found: { mode: Number(mode), uid: Number(uid) },
+    ownership: { mode: Number(mode), uid: Number(uid) },
   }
 }
 
 type Read = {
   readonly stamp: string
-  readonly found: FileOwnership
+  readonly ownership: FileOwnership
   readonly text: string
-  readonly whole: boolean
+  readonly isComplete: boolean
 }
 
 /**
  * Reads until EOF, because some special files report size 0 and never end. `whole` is true if the file did
  * not change meanwhile.
  */
-async function readWhole(path: string, maxBytes: number): Promise<Read> {
+async function readFileOnce(path: string, maxBytes: number): Promise<Read> {
   // O_NONBLOCK avoids blocking on a FIFO that has replaced the file since the stat.
   const file = await open(path, constants.O_RDONLY | (constants.O_NONBLOCK ?? 0))
   try {
     const { stamp } = describe(await file.stat({ bigint: true }), maxBytes)
     const text = await bytesOf(file, maxBytes)
     const after = describe(await file.stat({ bigint: true }), maxBytes)
-    return { stamp, text, whole: after.stamp === stamp, found: after.found }
+    return { stamp, text, isComplete: after.stamp === stamp, ownership: after.ownership }
   } finally {
     await file.close()
   }

@@ -8,12 +8,12 @@ const POLL_MS = 250
 
 export type WatchedOptions<T> = {
   /** Describes the file at the start of error messages, such as `network key`. */
-  readonly what: string
+  readonly label: string
   readonly paths: readonly string[]
   /** Maximum size of each file. */
-  readonly mostBytes: number
+  readonly maxBytes: number
   /** Parses the contents, in the order of `paths`. Throws an error that names the file and the problem. */
-  readonly read: (...texts: string[]) => T
+  readonly parse: (...texts: string[]) => T
   /**
    * The initial value. `stamps` has the files' stamps at that time, with an empty string for a file that was
    * not read.
@@ -21,35 +21,35 @@ export type WatchedOptions<T> = {
   readonly value: T
   readonly stamps: readonly string[]
   /** Polling interval in milliseconds. With the default, a change applies within two seconds. */
-  readonly everyMs?: number | undefined
+  readonly intervalMs?: number | undefined
 }
 
 export class WatchedFile<T> {
-  private readonly o: WatchedOptions<T>
+  private readonly options: WatchedOptions<T>
   private readonly files: readonly SettledFile[]
   private readonly stopping = new AbortController()
   private readonly listeners = new Set<(value: T) => void>()
   private readonly timer: NodeJS.Timeout
   private running: Promise<void> = Promise.resolve()
   private waiting: Promise<void> | null = null
-  private seen: readonly string[]
+  private lastStamps: readonly string[]
   /** The active value. */
   value: T
   /** The reason why the current files are unusable, or empty. The last good value stays active. */
-  fault = ''
+  error = ''
 
   /** Starts polling. This also detects the symlink swap of a mounted Secret or ConfigMap. */
   constructor(options: WatchedOptions<T>) {
-    this.o = options
+    this.options = options
     this.value = options.value
-    this.seen = options.stamps
-    this.files = options.paths.map((path) => new SettledFile(path, options.mostBytes))
-    this.timer = setInterval(() => void this.look(), options.everyMs ?? POLL_MS)
+    this.lastStamps = options.stamps
+    this.files = options.paths.map((path) => new SettledFile(path, options.maxBytes))
+    this.timer = setInterval(() => void this.checkNow(), options.intervalMs ?? POLL_MS)
     this.timer.unref()
   }
 
   /** Calls the listener on each later change. */
-  follow(listener: (value: T) => void): void {
+  subscribe(listener: (value: T) => void): void {
     this.listeners.add(listener)
   }
 
@@ -57,7 +57,7 @@ export class WatchedFile<T> {
    * Checks the files now, serialized with other checks. Resolves when the current contents have been
    * processed.
    */
-  look(): Promise<void> {
+  checkNow(): Promise<void> {
     this.waiting ??= this.running.then(() => {
       this.waiting = null
       this.running = this.poll()
@@ -73,28 +73,28 @@ export class WatchedFile<T> {
   }
 
   private async poll(): Promise<void> {
-    let reads = await this.readAll(this.seen)
-    if (reads.every(({ kind }) => kind === 'same')) return
+    let reads = await this.readAll(this.lastStamps)
+    if (reads.every(({ kind }) => kind === 'unchanged')) return
     // If one file has changed, reread all of them.
-    if (reads.some(({ kind }) => kind === 'same')) reads = await this.readAll([])
+    if (reads.some(({ kind }) => kind === 'unchanged')) reads = await this.readAll([])
     const texts: string[] = []
     const stamps: string[] = []
     for (const [i, read] of reads.entries()) {
-      if (read.kind === 'fault') {
-        this.fault = `${this.o.what} ${this.o.paths[i]}: ${read.fault}`
-        this.seen = []
+      if (read.kind === 'error') {
+        this.error = `${this.options.label} ${this.options.paths[i]}: ${read.error}`
+        this.lastStamps = []
       }
       if (read.kind !== 'text') return
       texts.push(read.text)
       stamps.push(read.stamp)
     }
-    this.seen = stamps
+    this.lastStamps = stamps
     try {
-      this.value = this.o.read(...texts)
-      this.fault = ''
+      this.value = this.options.parse(...texts)
+      this.error = ''
       for (const listener of this.listeners) listener(this.value)
     } catch (error) {
-      this.fault = (error as Error).message
+      this.error = (error as Error).message
     }
   }
 

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { addFlagAliases, flagWarnings, withCurrentCommand } from './aliases.ts'
 import { newCommand } from '../command.ts'
 import { addFlags, configOf } from './flags.ts'
-import { layer } from './layers.ts'
+import { mergeLayers } from './layers.ts'
 import type { OptionTable } from './options.ts'
 import { choice, SWITCH } from './values.ts'
 
@@ -13,8 +13,8 @@ type Config = { readonly color: 'red' | 'green'; readonly verbose: boolean }
 
 const TABLE: OptionTable<Config> = {
   options: {
-    color: { flag: 'color', group: 'all', type: choice('red', 'green'), default: 'red', sentence: 'Color.' },
-    verbose: { flag: 'verbose', group: 'all', type: SWITCH, default: true, sentence: 'Log more.' },
+    color: { flag: 'color', group: 'all', type: choice('red', 'green'), default: 'red', description: 'Color.' },
+    verbose: { flag: 'verbose', group: 'all', type: SWITCH, default: true, description: 'Log more.' },
   },
   groups: { all: 'All' },
   prefix: 'X',
@@ -27,7 +27,7 @@ const TABLE: OptionTable<Config> = {
     removed: { ink: 'ink is free' },
   },
   derive: (config) => config,
-  fault: () => null,
+  validate: () => null,
 }
 
 const parse = (args: string[], environment = {}) =>
@@ -51,7 +51,7 @@ test('deprecated variables, keys and values work, and the current name wins over
     ['color: red\nhue: green', 'red'],
     ['color:\nhue: green', 'green'],
   ] as const) {
-    const layered = layer(TABLE, { flags: new Map(), environment: {}, file: { path: 'x.yaml', text } })
+    const layered = mergeLayers(TABLE, { flags: new Map(), environment: {}, file: { path: 'x.yaml', text } })
     assert.ok(layered.ok)
     assert.equal(layered.config.color, color)
     assert.match(layered.warnings.join('\n'), /^x\.yaml: hue is deprecated.*use color$/)
@@ -66,7 +66,7 @@ test('a removed option is ignored with a warning, as a flag, a variable or a key
     /^--ink is deprecated, has no effect.*ink is free\nX_INK is .*ink is free$/,
   )
   const file = { path: 'x.yaml', text: 'ink: blue' }
-  const layered = layer(TABLE, { flags: new Map(), environment: {}, file })
+  const layered = mergeLayers(TABLE, { flags: new Map(), environment: {}, file })
   assert.ok(layered.ok)
   assert.match(layered.warnings.join('\n'), /^x\.yaml: ink is deprecated.*ink is free$/)
 })

@@ -9,25 +9,25 @@ const SHELLS = ['bash', 'zsh', 'fish'] as const
 
 export type Program<C> = {
   /** Command names with their descriptions. */
-  readonly commands: readonly (readonly [name: string, note: string])[]
+  readonly commands: readonly (readonly [name: string, description: string])[]
   /** Commands that accept the options in `table`. */
-  readonly configured: readonly string[]
+  readonly commandsWithOptions: readonly string[]
   readonly table: OptionTable<C>
   /** Additional flags of those commands, by command name. */
-  readonly own?: Readonly<Record<string, readonly OwnFlag[]>>
+  readonly extraFlags?: Readonly<Record<string, readonly ExtraFlag[]>>
   /** Subcommands and flags of the other commands. A command with only flags also completes file names. */
-  readonly words: Readonly<Record<string, readonly string[]>>
+  readonly subcommands: Readonly<Record<string, readonly string[]>>
 }
 
-export type OwnFlag = {
+export type ExtraFlag = {
   /** Flag name without the leading dashes. */
   readonly flag: string
-  readonly note: string
+  readonly description: string
 }
 
 /** Returns the flags of `command`, all of which must be long flags that take a value. */
-export const ownFlags = (command: Command): readonly OwnFlag[] =>
-  command.options.map(({ long, description }) => ({ flag: long!.slice(2), note: description }))
+export const extraFlags = (command: Command): readonly ExtraFlag[] =>
+  command.options.map(({ long, description }) => ({ flag: long!.slice(2), description: description }))
 
 /** Implements `skep completion SHELL`. */
 export async function completionCommand<C>(args: string[], program: Program<C>): Promise<number> {
@@ -47,27 +47,27 @@ export function completion<C>(shell: string, program: Program<C>): string {
 }
 
 /** Returns the completions of the commands that do not use the option table. */
-const wordsOf = <C>({ words }: Program<C>): [string, readonly string[]][] =>
-  Object.entries({ ...words, completion: SHELLS })
+const subcommandEntries = <C>({ subcommands }: Program<C>): [string, readonly string[]][] =>
+  Object.entries({ ...subcommands, completion: SHELLS })
 
-const ownOf = <C>({ own }: Program<C>): [string, readonly OwnFlag[]][] => Object.entries(own ?? {})
+const extraFlagEntries = <C>({ extraFlags: extraFlagCases }: Program<C>): [string, readonly ExtraFlag[]][] => Object.entries(extraFlagCases ?? {})
 
 /** Returns the subcommands, separated by spaces. An empty result means that files are completed. */
 const subcommandsOf = (words: readonly string[]): string =>
   words.filter((word) => !word.startsWith('-')).join(' ')
 
-type Row = { flag: string; note: string; choices: readonly string[]; path: boolean; bare: boolean }
+type Row = { flag: string; description: string; choices: readonly string[]; path: boolean; valueOptional: boolean }
 
 /** Returns the flag, description and value kind of every option. */
 const rows = <C>({ table }: Program<C>): Row[] => [
   ...keysOf(table).map((key) => {
-    const { flag, type, sentence } = optionOf(table, key)
-    const note = `${sentence} ${type.limits}; default ${defaultText(table, key)}`
-    return { flag, note, choices: type.choices ?? [], path: type.path === true, bare: type.bare === true }
+    const { flag, type, description } = optionOf(table, key)
+    const note = `${description} ${type.limits}; default ${defaultText(table, key)}`
+    return { flag, description: note, choices: type.choices ?? [], path: type.path === true, valueOptional: type.valueOptional === true }
   }),
-  { flag: 'config', note: 'read options from a YAML or JSON file', choices: [], path: true, bare: false },
-  { flag: 'print-config', note: 'print all options and exit', choices: [], path: false, bare: true },
-  { flag: 'help', note: 'show the help', choices: [], path: false, bare: true },
+  { flag: 'config', description: 'read options from a YAML or JSON file', choices: [], path: true, valueOptional: false },
+  { flag: 'print-config', description: 'print all options and exit', choices: [], path: false, valueOptional: true },
+  { flag: 'help', description: 'show the help', choices: [], path: false, valueOptional: true },
 ]
 
 function bash<C>(program: Program<C>): string {
@@ -77,11 +77,11 @@ function bash<C>(program: Program<C>): string {
     .map(
       (row) => `    --${row.flag}) COMPREPLY=($(compgen -W '${row.choices.join(' ')}' -- "$word")); return;;`,
     )
-  const own = ownOf(program).map(
+  const extraFlagCases = extraFlagEntries(program).map(
     ([name, more]) =>
       `    ${name}) COMPREPLY=($(compgen -W '${[...flags, ...more].map(({ flag }) => `--${flag}`).join(' ')}' -- "$word"));;`,
   )
-  const words = wordsOf(program).map(
+  const words = subcommandEntries(program).map(
     ([name, next]) =>
       `    ${name}) COMPREPLY=($(compgen ${subcommandsOf(next) === '' ? '-f ' : ''}-W '${next.join(' ')}' -- "$word"));;`,
   )
@@ -98,8 +98,8 @@ ${cases.join('\n')}
     ${paths.join('|')}) COMPREPLY=($(compgen -f -- "$word")); return;;
   esac
   case "\${COMP_WORDS[1]}" in
-${own.join('\n')}
-    ${program.configured.join('|')}) COMPREPLY=($(compgen -W '${flags.map((row) => `--${row.flag}`).join(' ')}' -- "$word"));;
+${extraFlagCases.join('\n')}
+    ${program.commandsWithOptions.join('|')}) COMPREPLY=($(compgen -W '${flags.map((row) => `--${row.flag}`).join(' ')}' -- "$word"));;
 ${words.join('\n')}
   esac
 }
@@ -117,16 +117,16 @@ function zsh<C>(program: Program<C>): string {
         ? `:value:(${row.choices.join(' ')})`
         : row.path
           ? ':file:_files'
-          : row.bare
+          : row.valueOptional
             ? ''
             : ':value: '
-    return `      '--${row.flag}[${zshText(row.note)}]${row.bare && value !== '' ? `:${value}` : value}'`
+    return `      '--${row.flag}[${zshText(row.description)}]${row.valueOptional && value !== '' ? `:${value}` : value}'`
   })
-  const own = ownOf(program).map(([name, more]) => {
-    const specs = more.map(({ flag, note }) => `'--${flag}[${zshText(note)}]:value: '`)
+  const extraFlagCases = extraFlagEntries(program).map(([name, more]) => {
+    const specs = more.map(({ flag, description }) => `'--${flag}[${zshText(description)}]:value: '`)
     return `  [[ $words[2] == ${name} ]] && own=(${specs.join(' ')})`
   })
-  const words = wordsOf(program).map(
+  const words = subcommandEntries(program).map(
     ([name, next]) =>
       `    ${name}) ${subcommandsOf(next) === '' ? '_files' : `_values word ${subcommandsOf(next)}`} ;;`,
   )
@@ -134,14 +134,14 @@ function zsh<C>(program: Program<C>): string {
 # zsh completion of skep: source <(skep completion zsh)
 _skep() {
   if (( CURRENT == 2 )); then
-    local -a commands=(${program.commands.map(([name, note]) => `'${name}:${zshText(note)}'`).join(' ')})
+    local -a commands=(${program.commands.map(([name, description]) => `'${name}:${zshText(description)}'`).join(' ')})
     _describe command commands
     return
   fi
   local -a own=()
-${own.join('\n')}
+${extraFlagCases.join('\n')}
   case $words[2] in
-    ${program.configured.join('|')})
+    ${program.commandsWithOptions.join('|')})
       _arguments '*::arg:->args' $own \\
 ${specs.join(' \\\n')}
       ;;
@@ -156,27 +156,27 @@ const fishText = (text: string): string => `'${text.replaceAll('\\', '\\\\').rep
 
 function fish<C>(program: Program<C>): string {
   const lines = ['# fish completion of skep: skep completion fish | source', 'complete -c skep -f']
-  for (const [name, note] of program.commands)
-    lines.push(`complete -c skep -n __fish_use_subcommand -a ${name} -d ${fishText(note)}`)
+  for (const [name, description] of program.commands)
+    lines.push(`complete -c skep -n __fish_use_subcommand -a ${name} -d ${fishText(description)}`)
   for (const row of rows(program)) {
     const value =
       row.choices.length > 0
         ? `-x -a ${fishText(row.choices.join(' '))} `
         : row.path
           ? '-r -F '
-          : row.bare
+          : row.valueOptional
             ? ''
             : '-x '
     lines.push(
-      `complete -c skep -n '__fish_seen_subcommand_from ${program.configured.join(' ')}' -l ${row.flag} ${value}-d ${fishText(row.note)}`,
+      `complete -c skep -n '__fish_seen_subcommand_from ${program.commandsWithOptions.join(' ')}' -l ${row.flag} ${value}-d ${fishText(row.description)}`,
     )
   }
-  for (const [name, more] of ownOf(program))
-    for (const { flag, note } of more)
+  for (const [name, more] of extraFlagEntries(program))
+    for (const { flag, description } of more)
       lines.push(
-        `complete -c skep -n '__fish_seen_subcommand_from ${name}' -l ${flag} -x -d ${fishText(note)}`,
+        `complete -c skep -n '__fish_seen_subcommand_from ${name}' -l ${flag} -x -d ${fishText(description)}`,
       )
-  for (const [name, next] of wordsOf(program))
+  for (const [name, next] of subcommandEntries(program))
     lines.push(
       `complete -c skep -n '__fish_seen_subcommand_from ${name}' ${subcommandsOf(next) === '' ? '-F' : `-a ${fishText(subcommandsOf(next))}`}`,
     )

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { addFlagAliases, flagWarnings } from './aliases.ts'
 import { addHelpAll, type Command, Flag, UsageError } from '../command.ts'
 import { describeFileError } from '../errors.ts'
-import { CONFIG_FILE_BYTES, type Layered, layer, type NamedText, type Sources } from './layers.ts'
+import { CONFIG_FILE_BYTES, type MergedConfig, mergeLayers, type NamedText, type Sources } from './layers.ts'
 import { defaultText, printConfig } from './manual.ts'
 import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
 
@@ -19,18 +19,18 @@ export function addFlags<C>(
   const advanced: Flag[] = []
   for (const [group, title] of Object.entries(table.groups))
     for (const key of keys) {
-      const { flag, type, sentence, group: own } = optionOf(table, key)
-      if (own !== group) continue
-      const value = type.bare ? `[${type.placeholder}]` : `<${type.placeholder}>`
+      const { flag, type, description, group: optionGroup } = optionOf(table, key)
+      if (optionGroup !== group) continue
+      const value = type.valueOptional ? `[${type.placeholder}]` : `<${type.placeholder}>`
       const option = new Flag(
         `--${flag} ${value}`,
-        `${sentence} ${limitsOf(type.limits)} Default: ${defaultText(table, key)}.`,
+        `${description} ${limitsOf(type.limits)} Default: ${defaultText(table, key)}.`,
       )
       if (type.list)
         option.argParser((raw: string, before: readonly string[] | undefined) => [...(before ?? []), raw])
       command.addOption(option.helpGroup(`${title}:`))
       if (isWhole && table.common?.includes(key) === false) advanced.push(option)
-      if (type.bare) command.addOption(new Flag(`--no-${flag}`).hideHelp())
+      if (type.valueOptional) command.addOption(new Flag(`--no-${flag}`).hideHelp())
     }
   command.addOption(
     new Flag(
@@ -57,9 +57,9 @@ export type Configured<C> = {
   /** One message for each deprecated flag, variable, key or value. The caller logs or prints them. */
   readonly warnings: readonly string[]
   /** The text to print if `--print-config` was given, otherwise null. */
-  readonly print: string | null
+  readonly configText: string | null
   /** Recomputes the configuration with the given runtime overrides on top. */
-  readonly below: (changed: NamedText) => Layered<C>
+  readonly withOverrides: (changed: NamedText) => MergedConfig<C>
 }
 
 /**
@@ -81,22 +81,22 @@ export function configOf<C>(
     (command.getOptionValue('config') as string | undefined) ?? environment[variableOf(table, 'config')]
   const file =
     path === undefined || path === '' ? null : { path, text: readConfigFile(path, `--config ${path}`) }
-  const below = (changed: NamedText | null): Layered<C> => layer(table, { flags, environment, file, changed })
-  const { config, sources, warnings } = unwrapOrThrow(below(overridesOf(unwrapOrThrow(below(null)).config)))
+  const withOverrides = (overrides: NamedText | null): MergedConfig<C> => mergeLayers(table, { flags, environment, file, overrides })
+  const { config, sources, warnings } = unwrapOrThrow(withOverrides(overridesOf(unwrapOrThrow(withOverrides(null)).config)))
   const wanted = command.getOptionValue('printConfig') === true
   return {
     config,
     sources,
     file: file?.path ?? null,
     warnings: [...flagWarnings(command), ...warnings],
-    print: wanted ? printConfig(table, config, sources, file?.path ?? null) : null,
-    below,
+    configText: wanted ? printConfig(table, config, sources, file?.path ?? null) : null,
+    withOverrides,
   }
 }
 
-function unwrapOrThrow<C>(layered: Layered<C>): Extract<Layered<C>, { ok: true }> {
+function unwrapOrThrow<C>(layered: MergedConfig<C>): Extract<MergedConfig<C>, { ok: true }> {
   if (layered.ok) return layered
-  throw new UsageError(layered.faults.join('\n'))
+  throw new UsageError(layered.errors.join('\n'))
 }
 
 const attributeOf = (flag: string): string =>

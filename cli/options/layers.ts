@@ -10,21 +10,21 @@ import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './opti
 
 export type Source = 'page' | 'flag' | 'environment' | 'file' | 'default'
 
-export type Given<C> = {
+export type ConfigInputs<C> = {
   /** Flag values by key, as parsed by commander. */
   readonly flags: ReadonlyMap<Key<C>, unknown>
   readonly environment: Readonly<Record<string, string | undefined>>
   /** Path and contents of the configuration file, or null if there is none. */
   readonly file: NamedText | null
   /** Runtime overrides from the web UI or the API, in the same format as the file. */
-  readonly changed?: NamedText | null
+  readonly overrides?: NamedText | null
 }
 
 export type NamedText = { readonly path: string; readonly text: string }
 
 export type Sources<C> = ReadonlyMap<Key<C>, Source>
 
-export type Layered<C> =
+export type MergedConfig<C> =
   | {
       readonly ok: true
       readonly config: C
@@ -32,13 +32,13 @@ export type Layered<C> =
       /** One message for each deprecated variable, key or value. */
       readonly warnings: readonly string[]
     }
-  | { readonly ok: false; readonly faults: readonly string[] }
+  | { readonly ok: false; readonly errors: readonly string[] }
 
 /** Maximum size of a configuration file, in bytes. */
 export const CONFIG_FILE_BYTES = 1024 * 1024
 
-export function layer<C>(table: OptionTable<C>, given: Given<C>): Layered<C> {
-  const faults: string[] = []
+export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): MergedConfig<C> {
+  const errors: string[] = []
   const warnings: string[] = []
   const values = new Map<Key<C>, unknown>()
   const sources = new Map<Key<C>, Source>()
@@ -47,7 +47,7 @@ export function layer<C>(table: OptionTable<C>, given: Given<C>): Layered<C> {
     const value = typeof raw === 'string' ? currentName(table.aliases?.values?.[flag], raw) : raw
     if (!Object.is(value, raw)) warnings.push(`${label}: ${deprecation(`the value ${raw}`, String(value))}`)
     const read = v.safeParse(type.schema, value)
-    if (!read.success) faults.push(`${label} is ${JSON.stringify(raw)}: it must be ${type.limits}`)
+    if (!read.success) errors.push(`${label} is ${JSON.stringify(raw)}: it must be ${type.limits}`)
     else {
       values.set(key, read.output)
       sources.set(key, source)
@@ -57,22 +57,22 @@ export function layer<C>(table: OptionTable<C>, given: Given<C>): Layered<C> {
     values.set(key, optionOf(table, key).default)
     sources.set(key, 'default')
   }
-  if (given.file !== null)
-    for (const [key, raw] of fileKeys(table, given.file.path, given.file.text, faults, warnings))
-      set(key, raw, 'file', `${given.file.path}: ${optionOf(table, key).flag}`)
-  for (const [key, raw] of variables(table, given.environment, faults, warnings))
+  if (inputs.file !== null)
+    for (const [key, raw] of fileKeys(table, inputs.file.path, inputs.file.text, errors, warnings))
+      set(key, raw, 'file', `${inputs.file.path}: ${optionOf(table, key).flag}`)
+  for (const [key, raw] of variables(table, inputs.environment, errors, warnings))
     set(key, raw, 'environment', variableOf(table, optionOf(table, key).flag))
-  for (const [key, raw] of given.flags) set(key, raw, 'flag', `--${optionOf(table, key).flag}`)
-  if (given.changed)
-    for (const [key, raw] of fileKeys(table, given.changed.path, given.changed.text, faults, warnings))
-      set(key, raw, 'page', `${given.changed.path}: ${optionOf(table, key).flag}`)
+  for (const [key, raw] of inputs.flags) set(key, raw, 'flag', `--${optionOf(table, key).flag}`)
+  if (inputs.overrides)
+    for (const [key, raw] of fileKeys(table, inputs.overrides.path, inputs.overrides.text, errors, warnings))
+      set(key, raw, 'page', `${inputs.overrides.path}: ${optionOf(table, key).flag}`)
   const merged = Object.fromEntries(values) as C
   const config = table.derive(merged, (key) => sources.get(key) === 'default')
-  if (faults.length === 0) {
-    const conflict = table.fault(config)
-    if (conflict !== null) faults.push(conflict)
+  if (errors.length === 0) {
+    const conflict = table.validate(config)
+    if (conflict !== null) errors.push(conflict)
   }
-  return faults.length > 0 ? { ok: false, faults } : { ok: true, config, sources, warnings }
+  return errors.length > 0 ? { ok: false, errors } : { ok: true, config, sources, warnings }
 }
 
 /** Parses one option value. Returns undefined if it is invalid. */
@@ -85,26 +85,26 @@ function fileKeys<C>(
   table: OptionTable<C>,
   path: string,
   text: string,
-  faults: string[],
+  errors: string[],
   warnings: string[],
 ): [Key<C>, unknown][] {
   if (Buffer.byteLength(text) > CONFIG_FILE_BYTES) {
-    faults.push(`${path} is larger than the limit of ${CONFIG_FILE_BYTES} bytes`)
+    errors.push(`${path} is larger than the limit of ${CONFIG_FILE_BYTES} bytes`)
     return []
   }
   let document: unknown
   try {
     document = parse(text, { maxAliasCount: 0 })
   } catch (cause) {
-    faults.push(`${path}: ${cause instanceof Error ? cause.message.trim() : String(cause)}`)
+    errors.push(`${path}: ${cause instanceof Error ? cause.message.trim() : String(cause)}`)
     return []
   }
   if (document === null || document === undefined) return []
   if (typeof document !== 'object' || Array.isArray(document)) {
-    faults.push(`${path} must contain keys and values, such as "udp-port: 6969"`)
+    errors.push(`${path} must contain keys and values, such as "udp-port: 6969"`)
     return []
   }
-  const entries = entriesOf(table, path, document, faults)
+  const entries = entriesOf(table, path, document, errors)
   const byFlag = new Map(keysOf(table).map((key) => [optionOf(table, key).flag, key]))
   const found: [Key<C>, unknown][] = []
   const removed = new Map(Object.entries(table.aliases?.removed ?? {}))
@@ -118,7 +118,7 @@ function fileKeys<C>(
     // If the file has both names, the current one wins.
     if (current !== name && entries.some(([other, value]) => other === current && value !== null)) continue
     const key = byFlag.get(current)
-    if (key === undefined) faults.push(`${path}: unknown key ${name}${suggestion(name, [...byFlag.keys()])}`)
+    if (key === undefined) errors.push(`${path}: unknown key ${name}${suggestion(name, [...byFlag.keys()])}`)
     // Ignore a key without a value, which templates often produce.
     else if (raw !== null) found.push([key, raw])
   }
@@ -133,20 +133,20 @@ function entriesOf<C>(
   { section, otherSections = [] }: OptionTable<C>,
   path: string,
   document: object,
-  faults: string[],
+  errors: string[],
 ): readonly (readonly [string, unknown])[] {
   if (section === undefined) return Object.entries(document).filter(([name]) => !otherSections.includes(name))
-  const own = (document as Record<string, unknown>)[section]
-  if (own === null) return []
-  if (typeof own === 'object' && !Array.isArray(own)) return Object.entries(own)
-  faults.push(`${path} must have its options under "${section}:", such as "${section}: { data-dir: ./data }"`)
+  const sectionValue = (document as Record<string, unknown>)[section]
+  if (sectionValue === null) return []
+  if (typeof sectionValue === 'object' && !Array.isArray(sectionValue)) return Object.entries(sectionValue)
+  errors.push(`${path} must have its options under "${section}:", such as "${section}: { data-dir: ./data }"`)
   return []
 }
 
 function variables<C>(
   table: OptionTable<C>,
-  environment: Given<C>['environment'],
-  faults: string[],
+  environment: ConfigInputs<C>['environment'],
+  errors: string[],
   warnings: string[],
 ): [Key<C>, unknown][] {
   const byVariable = new Map(keysOf(table).map((key) => [variableOf(table, optionOf(table, key).flag), key]))
@@ -170,7 +170,7 @@ function variables<C>(
     else if (removed.has(name)) warnings.push(removalWarning(name, removed.get(name)!))
     else if (others.some((prefix) => name.startsWith(prefix))) continue
     else if (!table.otherVariables.includes(name))
-      faults.push(`unknown variable ${name}${suggestion(name, known)}`)
+      errors.push(`unknown variable ${name}${suggestion(name, known)}`)
   }
   return found
 }

@@ -4,19 +4,19 @@
 import { stringify } from 'yaml'
 import type { Sources } from './layers.ts'
 import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
-import type { Plain } from './values.ts'
+import type { PlainValue } from './values.ts'
 
 /** Returns an option's effective value in configuration file form. */
-export function shownValue<C>(table: OptionTable<C>, config: C, key: Key<C>): Plain {
-  return optionOf(table, key).type.show(config[key])
+export function formattedValue<C>(table: OptionTable<C>, config: C, key: Key<C>): PlainValue {
+  return optionOf(table, key).type.format(config[key])
 }
 
 export function defaultText<C>(table: OptionTable<C>, key: Key<C>): string {
   const option = optionOf(table, key)
   if (option.defaultText !== undefined) return option.defaultText
-  const shown = option.type.show(option.default)
-  if (shown === null || (Array.isArray(shown) && shown.length === 0)) return 'none'
-  return Array.isArray(shown) ? shown.join(',') : String(shown)
+  const formatted = option.type.format(option.default)
+  if (formatted === null || (Array.isArray(formatted) && formatted.length === 0)) return 'none'
+  return Array.isArray(formatted) ? formatted.join(',') : String(formatted)
 }
 
 /** Returns a configuration file with the effective values and their documentation as comments. */
@@ -35,10 +35,10 @@ export function printConfig<C>(
   for (const [group, title] of Object.entries(table.groups)) {
     lines.push('', `${indent}# --- ${title} ---`)
     for (const key of keysOf(table)) {
-      const { flag, type, sentence, group: own } = optionOf(table, key)
-      if (own !== group) continue
+      const { flag, type, description, group: optionGroup } = optionOf(table, key)
+      if (optionGroup !== group) continue
       const source = sources.get(key) ?? 'default'
-      const from = {
+      const sourceLabels = {
         page: 'changed in the web UI',
         flag: `--${flag}`,
         environment: variableOf(table, flag),
@@ -47,13 +47,13 @@ export function printConfig<C>(
       }
       lines.push(
         '',
-        `${indent}# ${sentence}`,
-        `${indent}# Must be ${type.limits}. Default: ${defaultText(table, key)}. Source: ${from[source]}.`,
+        `${indent}# ${description}`,
+        `${indent}# Must be ${type.limits}. Default: ${defaultText(table, key)}. Source: ${sourceLabels[source]}.`,
       )
       lines.push(
         indent +
           stringify(
-            { [flag]: shownValue(table, config, key) },
+            { [flag]: formattedValue(table, config, key) },
             { lineWidth: 0, flowCollectionPadding: false, collectionStyle: 'flow' },
           )
             .trim()
@@ -70,10 +70,10 @@ export function manualTables<C>(table: OptionTable<C>): string[] {
   for (const [group, title] of Object.entries(table.groups)) {
     lines.push('', `## ${title}`, '', '| Option | Value | Default | Description |', '| --- | --- | --- | --- |')
     for (const key of keysOf(table)) {
-      const { flag, type, sentence, group: own } = optionOf(table, key)
+      const { flag, type, description, group: optionGroup } = optionOf(table, key)
       const limits = type.limits.replaceAll('|', '\\|')
-      if (own === group)
-        lines.push(`| \`--${flag}\` | ${limits} | ${defaultText(table, key)} | ${sentence} |`)
+      if (optionGroup === group)
+        lines.push(`| \`--${flag}\` | ${limits} | ${defaultText(table, key)} | ${description} |`)
     }
   }
   return lines

@@ -17,7 +17,7 @@ export type Option<T> = {
   /** Describes the default if it depends on the machine. */
   readonly defaultText?: string
   /** The description for help and the manual: what the option does and when to change it. */
-  readonly sentence: string
+  readonly description: string
 }
 
 export type Key<C> = keyof C & string
@@ -45,7 +45,7 @@ export type OptionTable<C> = {
   /** Fills in unset values that depend on other options. */
   readonly derive: (config: C, isDefault: (key: Key<C>) => boolean) => C
   /** Returns an error message for the first conflict between options, or null if there is none. */
-  readonly fault: (config: C) => string | null
+  readonly validate: (config: C) => string | null
 }
 
 export const keysOf = <C>(table: OptionTable<C>): readonly Key<C>[] => Object.keys(table.options) as Key<C>[]

@@ -5,7 +5,7 @@ import { isIP } from 'node:net'
 import * as v from 'valibot'
 
 /** A value as represented in YAML or JSON. */
-export type Plain = string | number | boolean | null | readonly string[]
+export type PlainValue = string | number | boolean | null | readonly string[]
 
 /** An option's value type. `schema` accepts a flag's text or a file's value. */
 export type OptionType<T> = {
@@ -15,11 +15,11 @@ export type OptionType<T> = {
   readonly limits: string
   readonly schema: v.GenericSchema<unknown, T>
   /** Formats a value for a configuration file. Parsing the result gives the same value. */
-  readonly show: (value: T) => Plain
+  readonly format: (value: T) => PlainValue
   /** All valid values, for shell completion. */
   readonly choices?: readonly string[]
   /** True if the flag may be given without a value and negated with `--no-...`. */
-  readonly bare?: boolean
+  readonly valueOptional?: boolean
   /** True if the flag may be repeated. */
   readonly list?: boolean
   /** True if the value is a path, for shell completion. */
@@ -32,21 +32,21 @@ const range = (min: number, max: number, show: (n: number) => string): string =>
 /** Creates an integer type with a range. `read` parses the text and returns null if it is invalid. */
 function numeric(
   placeholder: string,
-  what: string,
+  itemsLabel: string,
   min: number,
   max: number,
   read: (text: string) => number | null,
-  show: (value: number) => Plain,
+  format: (value: number) => PlainValue,
 ): OptionType<number> {
   return {
     placeholder,
-    limits: `${what} ${range(min, max, (n) => String(show(n)))}`,
+    limits: `${itemsLabel} ${range(min, max, (n) => String(format(n)))}`,
     schema: v.pipe(
       v.union([v.number(), v.string()]),
       v.transform((raw) => read(String(raw).trim()) ?? Number.NaN),
       v.check((n) => Number.isInteger(n) && n >= min && n <= max),
     ),
-    show,
+    format,
   }
 }
 
@@ -57,7 +57,7 @@ export const count = (placeholder: string, min: number, max: number): OptionType
 /** An integer or null. */
 export const optionalCount = (placeholder: string, min: number, max: number): OptionType<number | null> => {
   const type = count(placeholder, min, max)
-  return { ...type, schema: v.nullable(type.schema), show: (value) => value }
+  return { ...type, schema: v.nullable(type.schema), format: (value) => value }
 }
 
 /** A TCP or UDP port. 0 selects an ephemeral port. */
@@ -69,7 +69,7 @@ export const bytes = (min: number, max: number): OptionType<number> =>
 
 /** A rate in bytes per second. `none` parses to null. */
 export const RATE: OptionType<number | null> = (() => {
-  const { schema, show } = bytes(1024, 2 ** 40)
+  const { schema, format } = bytes(1024, 2 ** 40)
   const none = v.pipe(
     v.literal('none'),
     v.transform(() => null),
@@ -78,7 +78,7 @@ export const RATE: OptionType<number | null> = (() => {
     placeholder: 'size|none',
     limits: 'a size such as 500KiB or 20MB, from 1KiB, or none',
     schema: v.union([none, schema]),
-    show: (value: number | null) => (value === null ? 'none' : show(value)),
+    format: (value: number | null) => (value === null ? 'none' : format(value)),
   }
 })()
 
@@ -95,7 +95,7 @@ export const milliseconds = (min: number, max: number): OptionType<number> =>
 
 /** A duration in milliseconds. `never` parses to Infinity. */
 export function millisecondsOrNever(min: number, max: number): OptionType<number> {
-  const { schema, limits, show, placeholder } = milliseconds(min, max)
+  const { schema, limits, format, placeholder } = milliseconds(min, max)
   const never = v.pipe(
     v.literal('never'),
     v.transform(() => Number.POSITIVE_INFINITY),
@@ -104,7 +104,7 @@ export function millisecondsOrNever(min: number, max: number): OptionType<number
     placeholder: `${placeholder}|never`,
     limits: `${limits} or never`,
     schema: v.union([never, schema]),
-    show: (value) => (value === Number.POSITIVE_INFINITY ? 'never' : show(value)),
+    format: (value) => (value === Number.POSITIVE_INFINITY ? 'never' : format(value)),
   }
 }
 
@@ -132,7 +132,7 @@ export function choice<const C extends string>(...choices: readonly C[]): Option
       v.transform((raw) => (raw === true ? 'on' : raw === false ? 'off' : raw)),
       v.picklist(choices),
     ),
-    show: (value) => value,
+    format: (value) => value,
     choices,
   }
 }
@@ -148,9 +148,9 @@ export const SWITCH: OptionType<boolean> = {
     v.union([v.boolean(), v.pipe(v.string(), v.picklist([...YES, ...NO]))]),
     v.transform((raw) => raw === true || YES.includes(String(raw))),
   ),
-  show: (value) => (value ? 'on' : 'off'),
+  format: (value) => (value ? 'on' : 'off'),
   choices: ['on', 'off'],
-  bare: true,
+  valueOptional: true,
 }
 
 /** A path, relative to the working directory. */
@@ -163,7 +163,7 @@ export const FOLDER: OptionType<string> = {
     v.maxBytes(4096),
     v.check((path) => !path.includes('\0')),
   ),
-  show: (value) => value,
+  format: (value) => value,
   path: true,
 }
 
@@ -171,7 +171,7 @@ export const OPTIONAL_FILE: OptionType<string | null> = {
   ...FOLDER,
   placeholder: 'file',
   schema: v.nullable(FOLDER.schema),
-  show: (value) => value,
+  format: (value) => value,
 }
 
 export const OPTIONAL_FOLDER: OptionType<string | null> = { ...OPTIONAL_FILE, placeholder: 'folder' }
@@ -181,13 +181,13 @@ export const NAME: OptionType<string> = {
   placeholder: 'name',
   limits: 'at most 63 letters, digits and inner hyphens',
   schema: v.pipe(v.string(), v.regex(/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/i)),
-  show: (value) => value,
+  format: (value) => value,
 }
 
 export const OPTIONAL_NAME: OptionType<string | null> = {
   ...NAME,
   schema: v.nullable(NAME.schema),
-  show: (value) => value,
+  format: (value) => value,
 }
 
 /** An IP address or host name to listen on. */
@@ -198,7 +198,7 @@ export const HOST: OptionType<string> = {
     v.string(),
     v.check((host) => isIP(host) !== 0 || /^[a-z0-9]([a-z0-9.-]{0,252})$/i.test(host)),
   ),
-  show: (value) => value,
+  format: (value) => value,
 }
 
 /** An IP address to listen on. */
@@ -209,26 +209,26 @@ export const ADDRESS: OptionType<string> = {
     v.string(),
     v.check((host) => isIP(host) !== 0),
   ),
-  show: (value) => value,
+  format: (value) => value,
 }
 
 /** A comma-separated list of `min` to `max` items. */
 export const list = (
   placeholder: string,
-  what: string,
+  itemsLabel: string,
   min: number,
   isValid: (item: string) => boolean,
   max = 64,
 ): OptionType<readonly string[]> => ({
   placeholder,
-  limits: `${min} to ${max} ${what}, separated by commas`,
+  limits: `${min} to ${max} ${itemsLabel}, separated by commas`,
   schema: v.pipe(
     v.union([v.array(v.string()), v.string()]),
     v.transform((raw) => (typeof raw === 'string' ? raw.split(',') : raw.flatMap((item) => item.split(',')))),
     v.transform((items) => items.map((item) => item.trim()).filter((item) => item !== '')),
     v.check((items) => items.length >= min && items.length <= max && items.every(isValid)),
   ),
-  show: (value) => value,
+  format: (value) => value,
   list: true,
 })
 
@@ -251,7 +251,7 @@ export const OPTIONAL_INTERFACE: OptionType<string | null> = {
   placeholder: 'interface',
   limits: 'a network interface such as eth0',
   schema: v.nullable(v.pipe(v.string(), v.regex(INTERFACE_NAME))),
-  show: (value) => value,
+  format: (value) => value,
 }
 
 /** Network interface names. */
@@ -288,7 +288,7 @@ export const CONTACT: OptionType<string> = {
   placeholder: 'mailto:address',
   limits: 'a mailto: or https:// URL',
   schema: v.pipe(v.string(), v.maxLength(200), v.regex(/^(mailto:[^\s@]+@[^\s@]+|https:\/\/\S+)$/)),
-  show: (value) => value,
+  format: (value) => value,
 }
 
 export const FOLDERS: OptionType<readonly string[]> = {
@@ -328,7 +328,7 @@ const endpoint = <T extends Endpoint | null>(
     v.check((value) => value !== undefined),
     v.transform((value) => value as T),
   ),
-  show: (value) => (value === null ? 'off' : endpointText(value)),
+  format: (value) => (value === null ? 'off' : endpointText(value)),
 })
 
 export const ENDPOINT: OptionType<Endpoint> = endpoint(
@@ -355,7 +355,7 @@ export const OPTIONAL_HOST_PORT: OptionType<string | null> = {
   placeholder: 'host:port',
   limits: 'a host and a port, such as r0.example:5560 or [fd00::1]:5560',
   schema: v.nullable(v.pipe(v.string(), v.check(isHostPort))),
-  show: (value) => value,
+  format: (value) => value,
 }
 
 export const HOST_PORTS = list('host:port,...', 'hosts with ports', 0, isHostPort)
@@ -377,7 +377,7 @@ export const MEMBERS: OptionType<readonly NamedMemberAddress[]> = {
     NAMED.schema,
     v.transform((all) => all.map((text) => ({ name: text.split('=')[0]!, address: text.split('=')[1]! }))),
   ),
-  show: (value) => value.map(({ name, address }) => `${name}=${address}`),
+  format: (value) => value.map(({ name, address }) => `${name}=${address}`),
   list: true,
 }
 
@@ -459,9 +459,9 @@ export function showMilliseconds(value: number): string {
   let text = ''
   let rest = value
   for (const [unit, size] of TIME_UNITS) {
-    const whole = Math.floor(rest / size)
-    if (whole > 0) text += `${whole}${unit}`
-    rest -= whole * size
+    const amount = Math.floor(rest / size)
+    if (amount > 0) text += `${amount}${unit}`
+    rest -= amount * size
   }
   return text === '' ? '0s' : text
 }

@@ -21,7 +21,7 @@ export type IssueOptions = {
   readonly names: readonly string[]
   readonly days: number
   /** Start of validity in Unix milliseconds. The default is one hour ago, to allow for clock skew. */
-  readonly from?: number
+  readonly notBeforeMs?: number
 }
 
 /** A CA for tests and `skep ctl certs`. Anyone with its key can issue certificates that its users trust. */
@@ -41,7 +41,7 @@ export class CertificateAuthority {
   }
 
   /** Issues a certificate for both server and client authentication, since replicas need both. */
-  issue({ names, days, from = Date.now() - HOUR_MS }: IssueOptions): KeyPair {
+  issue({ names, days, notBeforeMs = Date.now() - HOUR_MS }: IssueOptions): KeyPair {
     const { publicKey, privateKey } = newKeys()
     const issuer = subjectOf(this.cert.raw)
     const extensions = [
@@ -51,9 +51,9 @@ export class CertificateAuthority {
       extension(ALTERNATIVE_NAMES, false, sequence(...names.map(subjectAltName))),
       extension(AUTHORITY_KEY, false, sequence(tagged(0x80, keyIdentifier(this.cert.publicKey)))),
     ]
-    const times = [from, from + days * DAY_MS] as const
+    const validity = [notBeforeMs, notBeforeMs + days * DAY_MS] as const
     return signCertificate(
-      { issuer, subject: commonName(names[0]!), times, publicKey, extensions },
+      { issuer, subject: commonName(names[0]!), validity, publicKey, extensions },
       this.key,
       privateKey,
     )
@@ -72,9 +72,9 @@ export function createCertificateAuthority(
     extension(KEY_USAGE, true, CERT_AND_CRL_SIGN),
   ]
   const subject = commonName(name)
-  const times = [from, from + days * DAY_MS] as const
+  const validity = [from, from + days * DAY_MS] as const
   return new CertificateAuthority(
-    signCertificate({ issuer: subject, subject, times, publicKey, extensions }, privateKey, privateKey),
+    signCertificate({ issuer: subject, subject, validity, publicKey, extensions }, privateKey, privateKey),
   )
 }
 
@@ -87,14 +87,14 @@ const newKeys = (): { publicKey: KeyObject; privateKey: KeyObject } =>
 type Content = {
   readonly issuer: Buffer
   readonly subject: Buffer
-  readonly times: readonly [number, number]
+  readonly validity: readonly [number, number]
   readonly publicKey: KeyObject
   readonly extensions: readonly Buffer[]
 }
 
 /** Encodes and signs a certificate (RFC 5280, section 4.1). */
 function signCertificate(
-  { issuer, subject, times, publicKey, extensions }: Content,
+  { issuer, subject, validity, publicKey, extensions }: Content,
   signingKey: KeyObject,
   key: KeyObject,
 ): KeyPair {
@@ -110,12 +110,12 @@ function signCertificate(
       integer(serial),
       algorithm,
       issuer,
-      sequence(...times.map(time)),
+      sequence(...validity.map(time)),
     ],
     ...[subject, spki, tagged(0xa3, sequence(...all))],
   )
-  const whole = sequence(content, algorithm, bits(sign('sha256', content, signingKey)))
-  const cert = `-----BEGIN CERTIFICATE-----\n${whole.toString('base64').replace(/.{1,64}/g, '$&\n')}-----END CERTIFICATE-----\n`
+  const certificateDer = sequence(content, algorithm, bits(sign('sha256', content, signingKey)))
+  const cert = `-----BEGIN CERTIFICATE-----\n${certificateDer.toString('base64').replace(/.{1,64}/g, '$&\n')}-----END CERTIFICATE-----\n`
   return { cert, key: key.export({ type: 'pkcs8', format: 'pem' }) as string }
 }
 

@@ -16,8 +16,8 @@ const DAY_MS = 86_400_000
 const ca = createCertificateAuthority('Test authority', 30)
 const one = ca.issue({ names: ['one.example', '127.0.0.1', '::1', '2001:db8::a:0:1'], days: 30 })
 const two = ca.issue({ names: ['two.example'], days: 90 })
-const expired = ca.issue({ names: ['old.example'], days: 1, from: Date.now() - 2 * DAY_MS })
-const early = ca.issue({ names: ['early.example'], days: 1, from: Date.now() + DAY_MS })
+const expired = ca.issue({ names: ['old.example'], days: 1, notBeforeMs: Date.now() - 2 * DAY_MS })
+const early = ca.issue({ names: ['early.example'], days: 1, notBeforeMs: Date.now() + DAY_MS })
 
 /** Creates a temporary directory. Files are backdated so that the reader does not wait for them to settle. */
 function folderOf(t: TestContext): { put: (name: string, text: string) => string; folder: string } {
@@ -51,8 +51,8 @@ async function watched(
     async put({ cert, key }) {
       if (cert !== undefined) put('tls.crt', cert)
       if (key !== undefined) put('tls.key', key)
-      await certificate.look()
-      return certificate.fault
+      await certificate.checkNow()
+      return certificate.error
     },
   }
 }
@@ -78,7 +78,7 @@ async function seenBy(
 test('serves a replaced certificate, which clients that trust the CA accept', async (t) => {
   const { certificate, put } = await watched(t, one)
   const applied: string[] = []
-  certificate.follow(({ names }) => applied.push(names))
+  certificate.subscribe(({ names }) => applied.push(names))
   assert.equal((await seenBy(t, certificate, 'one.example')).subject.CN, 'one.example')
   assert.equal(await put(two), '')
   assert.equal((await seenBy(t, certificate, 'two.example')).subject.CN, 'two.example')
@@ -153,7 +153,7 @@ test('issued certificates have the requested names, issuer and validity', () => 
   assert.ok(cert.checkIssued(new X509Certificate(ca.pair.cert)) && !cert.ca)
   assert.ok(cert.verify(new X509Certificate(ca.pair.cert).publicKey))
   // RFC 5280, section 4.1.2.5: the time encoding changes in 2050.
-  const long = new X509Certificate(ca.issue({ names: ['x'], days: 10, from: Date.UTC(2049, 11, 30) }).cert)
+  const long = new X509Certificate(ca.issue({ names: ['x'], days: 10, notBeforeMs: Date.UTC(2049, 11, 30) }).cert)
   assert.deepEqual([long.validFrom, long.validTo], ['Dec 30 00:00:00 2049 GMT', 'Jan  9 00:00:00 2050 GMT'])
   assert.throws(() => new CertificateAuthority(one), /not a P-256 CA certificate/)
 })

@@ -25,7 +25,7 @@ export type Certificate = {
   /** Subject alternative names in OpenSSL's format: `DNS:a.example, IP Address:10.0.0.1`. */
   readonly names: string
   /** Validity period in Unix milliseconds. */
-  readonly beginsAt: number
+  readonly validFrom: number
   readonly expiresAt: number
 }
 
@@ -56,7 +56,7 @@ export type CertificateOptions = {
    * Called once per warning, after it has persisted briefly. The files are replaced one at a time, which
    * causes transient errors.
    */
-  readonly tell?: (warning: string) => void
+  readonly onWarning?: (warning: string) => void
 }
 
 /**
@@ -65,21 +65,21 @@ export type CertificateOptions = {
  */
 export async function openCertificate(
   files: CertificateFiles,
-  { signal = NEVER, tell = () => {} }: CertificateOptions = {},
+  { signal = NEVER, onWarning = () => {} }: CertificateOptions = {},
 ): Promise<WatchedCertificate> {
   const all = pathsOf(files).map((path) => ({ path, file: new SettledFile(path, MAX_FILE_BYTES) }))
   for (let settled = false; ; settled = true) {
     const texts: string[] = []
     const stamps: string[] = []
     for (const { path, file } of all) {
-      const read = await (settled ? file.text(signal) : file.now(signal))
-      if (read.kind === 'fault') throw new CertificateError(`TLS file ${path}: ${read.fault}`, read.passes)
+      const read = await (settled ? file.text(signal) : file.readNow(signal))
+      if (read.kind === 'error') throw new CertificateError(`TLS file ${path}: ${read.error}`, read.isTransient)
       if (read.kind !== 'text') throw new CertificateError('shutting down', true)
       texts.push(read.text)
       stamps.push(read.stamp)
     }
     try {
-      return new WatchedCertificate(files, certificateOf(files, texts), stamps, tell)
+      return new WatchedCertificate(files, certificateOf(files, texts), stamps, onWarning)
     } catch (error) {
       // The files may be in the middle of an update, so retry once after they have settled.
       if (settled) throw error
@@ -105,25 +105,25 @@ export class WatchedCertificate {
     files: CertificateFiles,
     value: Certificate,
     stamps: readonly string[],
-    tell: (warning: string) => void,
+    onWarning: (warning: string) => void,
   ) {
     this.files = files
     this.value = value
-    const read = (...texts: string[]): Certificate => certificateOf(files, texts)
+    const parse = (...texts: string[]): Certificate => certificateOf(files, texts)
     this.file = new WatchedFile({
-      ...{ what: 'TLS file', paths: pathsOf(files), mostBytes: MAX_FILE_BYTES, read, value, stamps },
+      ...{ label: 'TLS file', paths: pathsOf(files), maxBytes: MAX_FILE_BYTES, parse, value, stamps },
     })
-    this.file.follow(() => this.choose())
+    this.file.subscribe(() => this.activate())
     let before: readonly string[] = []
     let reported: readonly string[] = []
     this.timer = setInterval(() => {
       // A certificate installed ahead of time becomes active when its validity begins.
-      this.choose()
+      this.activate()
       const now = this.warnings()
-      const lasting = now.filter((warning) => before.includes(warning))
-      for (const warning of lasting) if (!reported.includes(warning)) tell(warning)
+      const persistent = now.filter((warning) => before.includes(warning))
+      for (const warning of persistent) if (!reported.includes(warning)) onWarning(warning)
       before = now
-      reported = lasting
+      reported = persistent
     }, CHECK_INTERVAL_MS)
     this.timer.unref()
   }
@@ -142,23 +142,23 @@ export class WatchedCertificate {
   }
 
   /** The reason why the current files are not active, or empty if they are. */
-  get fault(): string {
+  get error(): string {
     const found = this.file.value
     return (
-      this.file.fault ||
+      this.file.error ||
       (found === this.value ? '' : `TLS certificate ${this.files.cert}: ${validityError(found)}`)
     )
   }
 
   /** Calls the listener for each certificate that becomes active from now on. */
-  follow(listener: (certificate: Certificate) => void): void {
+  subscribe(listener: (certificate: Certificate) => void): void {
     this.listeners.add(listener)
   }
 
   /** Returns warnings for the operator, or an empty list. */
   warnings(): string[] {
-    const { fault, value, files } = this
-    const warnings = fault === '' ? [] : [`${fault}; the previous certificate stays active`]
+    const { error, value, files } = this
+    const warnings = error === '' ? [] : [`${error}; the previous certificate stays active`]
     const days = (value.expiresAt - Date.now()) / DAY_MS
     if (days < WARN_DAYS)
       warnings.push(`TLS certificate ${files.cert}: ${validityError(value) || expiryMessage(days)}`)
@@ -166,8 +166,8 @@ export class WatchedCertificate {
   }
 
   /** Checks the files now. Resolves when any change has been processed. */
-  look(): Promise<void> {
-    return this.file.look()
+  checkNow(): Promise<void> {
+    return this.file.checkNow()
   }
 
   stop(): void {
@@ -175,7 +175,7 @@ export class WatchedCertificate {
     this.file.stop()
   }
 
-  private choose(): void {
+  private activate(): void {
     const found = this.file.value
     if (found === this.value || (validityError(found) !== '' && validityError(this.value) === '')) return
     this.value = found
@@ -187,11 +187,11 @@ const expiryMessage = (days: number): string =>
   `it expires in ${days < 2 ? `${Math.floor(days * 24)} hours` : `${Math.floor(days)} days`}`
 
 /** Returns why the certificate is not valid now, or an empty string if it is. */
-function validityError({ beginsAt, expiresAt }: Certificate): string {
+function validityError({ validFrom, expiresAt }: Certificate): string {
   const now = Date.now()
   if (now >= expiresAt) return `it expired on ${new Date(expiresAt).toISOString()}`
-  return now < beginsAt
-    ? `it is not valid before ${new Date(beginsAt).toISOString()}; check the system clock`
+  return now < validFrom
+    ? `it is not valid before ${new Date(validFrom).toISOString()}; check the system clock`
     : ''
 }
 
@@ -199,9 +199,9 @@ function validityError({ beginsAt, expiresAt }: Certificate): string {
 function certificateOf(files: CertificateFiles, [cert = '', key = '', ca]: readonly string[]): Certificate {
   const chain = certificatesOf(files.cert, cert)
   const leaf = chain[0]!
-  const own = keyOf(files.key, key)
-  if (!leaf.checkPrivateKey(own)) {
-    const position = chain.findIndex((each) => each.checkPrivateKey(own)) + 1
+  const privateKey = keyOf(files.key, key)
+  if (!leaf.checkPrivateKey(privateKey)) {
+    const position = chain.findIndex((each) => each.checkPrivateKey(privateKey)) + 1
     throw new CertificateError(
       position === 0
         ? `TLS key ${files.key} does not match the certificate ${files.cert}`
@@ -215,7 +215,7 @@ function certificateOf(files: CertificateFiles, [cert = '', key = '', ca]: reado
       context: createSecureContext({ ...pem, minVersion: 'TLSv1.2' }),
       pem,
       names: leaf.subjectAltName ?? '',
-      beginsAt: leaf.validFromDate.getTime(),
+      validFrom: leaf.validFromDate.getTime(),
       expiresAt: leaf.validToDate.getTime(),
     }
   } catch (error) {
@@ -239,8 +239,8 @@ export function certificatesOf(path: string, text: string): X509Certificate[] {
       if (!piece.includes(END)) throw new Error('the certificate is truncated')
       return new X509Certificate(`${BEGIN}${piece.slice(0, piece.indexOf(END))}${END}`)
     } catch (error) {
-      const which = pieces.length === 1 ? '' : `, certificate ${i + 1} of ${pieces.length}`
-      throw new CertificateError(`TLS file ${path}${which}: ${(error as Error).message}`)
+      const position = pieces.length === 1 ? '' : `, certificate ${i + 1} of ${pieces.length}`
+      throw new CertificateError(`TLS file ${path}${position}: ${(error as Error).message}`)
     }
   })
 }

@@ -11,7 +11,7 @@ import { pinnedAgent } from './pinned-agent.ts'
 test('accepts the pinned certificate despite wrong name and expiry, and sends nothing to another from the same CA', async (t) => {
   const authority = createCertificateAuthority('test', 2)
   const year = 365 * 86_400_000
-  const known = authority.issue({ names: ['elsewhere.example'], days: 1, from: Date.now() - year })
+  const pinnedCertificates = authority.issue({ names: ['elsewhere.example'], days: 1, notBeforeMs: Date.now() - year })
   const other = authority.issue({ names: ['127.0.0.1'], days: 1 })
   let requestCount = 0
   const serve = async (pair: KeyPair): Promise<number> => {
@@ -25,7 +25,7 @@ test('accepts the pinned certificate despite wrong name and expiry, and sends no
     t.after(() => server.close())
     return (server.address() as AddressInfo).port
   }
-  const agent = pinnedAgent(() => [`${known.cert}${authority.pair.cert}`], { keepAlive: true })
+  const agent = pinnedAgent(() => [`${pinnedCertificates.cert}${authority.pair.cert}`], { keepAlive: true })
   t.after(() => agent.destroy())
   const fetchText = (port: number): Promise<string> =>
     new Promise((resolve, reject) => {
@@ -34,7 +34,7 @@ test('accepts the pinned certificate despite wrong name and expiry, and sends no
         resolve((await response.toArray()).join(''))
       }).on('error', reject)
     })
-  const port = await serve(known)
+  const port = await serve(pinnedCertificates)
   assert.equal(await fetchText(port), 'secret')
   assert.equal(await fetchText(port), 'secret')
   await assert.rejects(fetchText(await serve(other)), /does not match the pinned certificate/)

@@ -10,15 +10,15 @@ import { connect, type TLSSocket } from 'node:tls'
  * `known` returns the pinned PEM certificates and is called for each connection. Only the first certificate
  * of a chain counts.
  */
-export const pinnedAgent = (known: () => readonly string[], options: AgentOptions): Agent =>
-  new PinnedAgent(known, options)
+export const pinnedAgent = (pinnedCertificates: () => readonly string[], options: AgentOptions): Agent =>
+  new PinnedAgent(pinnedCertificates, options)
 
 class PinnedAgent extends Agent {
-  private readonly known: () => readonly string[]
+  private readonly pinnedCertificates: () => readonly string[]
 
-  constructor(known: () => readonly string[], options: AgentOptions) {
+  constructor(pinnedCertificates: () => readonly string[], options: AgentOptions) {
     super(options)
-    this.known = known
+    this.pinnedCertificates = pinnedCertificates
   }
 
   /**
@@ -41,7 +41,7 @@ class PinnedAgent extends Agent {
     socket.once('error', failed)
     socket.once('secureConnect', () => {
       const presented = socket.getPeerX509Certificate()
-      if (presented !== undefined && this.known().some((pem) => isSame(pem, presented))) {
+      if (presented !== undefined && this.pinnedCertificates().some((pem) => isSame(pem, presented))) {
         socket.off('error', failed)
         done?.(null, socket)
       } else socket.destroy(new Error(`the certificate of ${host}:${port} does not match the pinned certificate`))

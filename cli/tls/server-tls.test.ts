@@ -33,14 +33,14 @@ test('serves TLS and plaintext on one port, reloads the certificate and closes s
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo
   const textOf = async (request: ReturnType<typeof get>): Promise<string> => {
-    const [answer] = (await once(request, 'response')) as [IncomingMessage]
-    return String(Buffer.concat(await answer.toArray()))
+    const [response] = (await once(request, 'response')) as [IncomingMessage]
+    return String(Buffer.concat(await response.toArray()))
   }
   const secure = (servername: string): ReturnType<typeof get> =>
     getSecure({ host: '127.0.0.1', port, ca: ca.pair.cert, servername, agent: false })
   assert.equal(await textOf(get({ host: '127.0.0.1', port, agent: false })), 'false')
   assert.equal(await textOf(secure('one.example')), 'true')
-  const changed = new Promise<void>((resolve) => certificate.follow(() => resolve()))
+  const changed = new Promise<void>((resolve) => certificate.subscribe(() => resolve()))
   put('two.example')
   await changed
   assert.equal(await textOf(secure('two.example')), 'true')

@@ -36,14 +36,14 @@ export class TlsAcceptor {
    * connection closed first.
    */
   accept(socket: Socket, hello: Buffer, done: Done): void {
-    const ends = endsOf(socket)
+    const key = connectionKey(socket)
     const once = (secured: TLSSocket | null): void => {
-      if (this.pending.get(ends) !== once) return
-      this.pending.delete(ends)
+      if (this.pending.get(key) !== once) return
+      this.pending.delete(key)
       if (secured !== null) secured.allowHalfOpen = allowHalfOpen
       done(secured)
     }
-    this.pending.set(ends, once)
+    this.pending.set(key, once)
     socket.on('error', () => socket.destroy())
     socket.once('close', () => once(null))
     // Treat a FIN during the handshake as a disconnect. Half-open connections are allowed again afterwards.
@@ -58,14 +58,14 @@ export class TlsAcceptor {
     if (this.server !== null && this.serverCertificate === value) return this.server
     const options = { ...value.pem, minVersion: 'TLSv1.2', ALPNProtocols: this.protocols } as const
     this.server = createServer({ ...options, handshakeTimeout: HANDSHAKE_TIMEOUT_MS })
-    this.server.on('secureConnection', (secured) => this.pending.get(endsOf(secured))?.(secured))
+    this.server.on('secureConnection', (secured) => this.pending.get(connectionKey(secured))?.(secured))
     this.server.on('tlsClientError', (_, secured) => secured.destroy())
     this.serverCertificate = value
     return this.server
   }
 }
 
-const endsOf = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
+const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
   `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`
 
 /**

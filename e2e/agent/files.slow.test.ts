@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { Link } from '@skep/agent/commands/connection.ts'
+import { AgentClient } from '@skep/agent/commands/connection.ts'
 import { album, crossSeed, Fixture, filesOf, film } from '@skep/agent/ownership.case.ts'
 import { testTorrent } from '@skep/agent/seeder.case.ts'
 import { startAgent } from '@skep/testing/harness/agent.ts'
@@ -17,13 +17,13 @@ const LINUX = { skip: process.platform !== 'linux' && 'linux: the test runs only
 async function startProcess(f: Fixture): Promise<number> {
   await f.stop()
   const { program, remote, dataDir, controlPort } = await startAgent({
-    home: f.home,
+    home: f.baseDir,
     before: ['sh', '-c', 'ulimit -n 1024 && exec "$@"', 'sh'],
     flags: { 'download-dir': f.downloads, 'share-dir': f.shared },
   })
   remote.close()
   f.stop = program.stop
-  f.link = await Link.open(
+  f.link = await AgentClient.open(
     `127.0.0.1:${controlPort}`,
     fs.readFileSync(join(dataDir, 'control-token'), 'utf8').trim(),
   )
@@ -47,8 +47,8 @@ test(
       assert.equal((await f.run('verify', torrent)).state, 'seeding')
       const peer = await Fixture.start(t)
       await peer.add(torrent)
-      const peers = [`127.0.0.1:${(await f.link.ask({ command: 'list' })).agent.listenPort}`]
-      await peer.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers })
+      const peers = [`127.0.0.1:${(await f.link.request({ command: 'list' })).agent.listenPort}`]
+      await peer.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
       await peer.until(torrent, 'seeding')
       await f.move(torrent, f.shared)
       f.assertFiles(filesOf(torrent), f.shared)
@@ -85,9 +85,9 @@ test('ownership passes to a new torrent that is still checking', async (t) => {
   const source = { kind: 'torrent', torrent: second.bytes.toString('base64') } as const
   await f.download(first, { folder: f.path('album') })
   await f.run('pause', first)
-  await f.link.ask({ command: 'add', source })
+  await f.link.request({ command: 'add', source })
   // State updates are too far apart to catch the start of the check.
-  while ((await f.link.ask({ command: 'list' })).torrents.some(({ progress }) => progress === 0));
+  while ((await f.link.request({ command: 'list' })).torrents.some(({ progress }) => progress === 0));
   await f.removeData(first)
   await f.assertComplete(second)
   await f.removeData(second)
@@ -133,15 +133,15 @@ test('torrents on two mounts of one directory share equal files and separate dif
 
 test('a second mount of the data directory is not written', async (t) => {
   const f = await Fixture.start(t)
-  await mounted(t, ['--bind', join(f.home, 'data')], f.path('state'), async () => {
+  await mounted(t, ['--bind', join(f.baseDir, 'data')], f.path('state'), async () => {
     await f.download(testTorrent('state', { 'settings.json': randomBytes(100) }))
-    assert.ok(!fs.existsSync(join(f.home, 'data/settings.json')))
+    assert.ok(!fs.existsSync(join(f.baseDir, 'data/settings.json')))
   })
 })
 
 test('ownership survives a remount with another device number', async (t) => {
   const [f, torrent] = [await Fixture.create(t), album()]
-  const [image, spare] = [join(f.home, 'image'), join(f.home, 'spare')]
+  const [image, spare] = [join(f.baseDir, 'image'), join(f.baseDir, 'spare')]
   for (const path of [image, spare])
     if (spawnSync('mkfs.ext4', ['-q', path, '8M']).status !== 0)
       return t.skip('e2fsprogs: mkfs.ext4 is not installed')

@@ -7,8 +7,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { type CreatedTorrent, makeTorrent } from '@skep/agent/create/create.ts'
-import { openPeers, type Peers } from '@skep/agent/engine/peer-manager.ts'
+import { type CreatedTorrent, createTorrent } from '@skep/agent/create/create.ts'
+import { openPeerManager, type PeerManager } from '@skep/agent/engine/peer-manager.ts'
 import { Disk } from '@skep/agent/storage/io/disk.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { spawnProgram } from '@skep/testing/harness/processes.ts'
@@ -22,7 +22,7 @@ const FILES = { a: 3_000_001, b: 16_384, 'c/d': 5, 'c/e': 100_000, f: 1_048_576 
 type Fixture = {
   readonly source: string
   readonly target: string
-  readonly peers: Peers
+  readonly peers: PeerManager
   readonly made: CreatedTorrent
 }
 
@@ -34,14 +34,14 @@ async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<
   for (const [name, size] of Object.entries(FILES))
     writeFileSync(join(source, 'files', name), randomBytes(size))
   const disk = new Disk({ memoryBytes: 8 * 1024 * 1024 })
-  const peers = await openPeers({ disk, listenHost: '127.0.0.1', listenPort: 0 })
+  const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0 })
   t.after(async () => {
     await peers.stop()
     await disk.close()
     rmSync(folder, { recursive: true, force: true })
   })
   const path = join(source, 'files')
-  const made = await makeTorrent({ path, version, hashing: peers.disk.hashing, pieceLengthBytes: 65_536 })
+  const made = await createTorrent({ path, version, hashPool: peers.disk.hashPool, pieceLengthBytes: 65_536 })
   assert(made.ok)
   writeFileSync(join(folder, 'it.torrent'), made.bytes)
   return { source, target, peers, made }
@@ -76,14 +76,14 @@ for (const version of ['v2', 'hybrid'] as const)
       const options = { infoHashes: swarmHashes(metainfo), folder: fixture.target, on }
       if (by === 'file') {
         const run = await fixture.peers.open({ ...options, contents: metainfo, pieceLayers })
-        run.found('manual', peer)
+        run.addCandidates('manual', peer)
       } else {
-        const failed = (reason: string): void => complete.reject(new Error(reason))
+        const onInvalid = (reason: string): void => complete.reject(new Error(reason))
         const magnet = fixture.peers.openMagnet({
           ...{ infoHashV1, infoHashV2 },
-          on: { failed, learnt: (contents) => void fixture.peers.open({ ...options, contents, magnet }) },
+          events: { onInvalid, onMetadata: (contents) => void fixture.peers.open({ ...options, contents, magnet }) },
         })
-        magnet.found('manual', peer)
+        magnet.addCandidates('manual', peer)
       }
       await complete.promise
       assertSameFiles(fixture)
@@ -95,7 +95,7 @@ for (const version of ['v2', 'hybrid'] as const)
       const [port] = await freePorts(1)
       await fixture.peers.open({
         ...{ infoHashes: swarmHashes(metainfo), contents: metainfo, pieceLayers: metainfo.pieceLayers },
-        ...{ folder: fixture.source, published: true, on: { complete: () => {} } },
+        ...{ folder: fixture.source, published: true, events: { onComplete: () => {} } },
       })
       const { infoHashV1, infoHashV2 } = metainfo
       const torrent =

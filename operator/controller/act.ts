@@ -3,7 +3,7 @@
 // fails and the next reconcile plans again.
 
 import { hkdfSync } from 'node:crypto'
-import { networkKeyName } from '@skep/wire/crypto/network-key.ts'
+import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import {
   ApiError,
   CONFLICT,
@@ -281,7 +281,7 @@ const rotateKey = async (writer: Writer, step: StepOf<'rotate-key'>): Promise<vo
   const secret = await world.api.get('Secret', namespace, step.secretName)
   if (secret === null) throw new StepFailed(`Secret ${step.secretName} not found`)
   const { lines } = keysOf(secret, withDefaults(resource.spec, world.version).networkKey.key)
-  const names = lines.map((line) => networkKeyName(line, hkdfSync))
+  const names = lines.map((line) => networkKeyId(line, hkdfSync))
   if (names.join() !== step.from.join())
     throw new ApiError(CONFLICT, `the keys in Secret ${step.secretName} changed during the rotation step`)
   const next = {

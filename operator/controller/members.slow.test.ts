@@ -11,7 +11,7 @@ import { join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
-import { networkKeyName } from '@skep/wire/crypto/network-key.ts'
+import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import type { MemberAddress } from '../api/clients.ts'
 import { liveLists } from './access-lists.ts'
 import { controlClients, liveMembers, rateOf } from './members.ts'
@@ -76,7 +76,7 @@ test('reads status and changes lists and settings through a replica control API'
   assert.match(report.clusterID, /^[0-9a-f]{32}$/)
   assert.equal(report.birthAwaits, '')
   assert.equal(report.leads, true)
-  assert.deepEqual(report.networkKeys, [networkKeyName(OLD, hkdfSync)])
+  assert.deepEqual(report.networkKeys, [networkKeyId(OLD, hkdfSync)])
   assert.deepEqual(
     report.members.map((m) => [m.id, m.name, m.voter, m.heardMsAgo, m.replaces]),
     [[report.memberID, 'r0', true, 0, '0']],

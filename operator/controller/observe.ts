@@ -2,7 +2,7 @@
 // replica's status API. If a replica does not respond, its last report is used together with its age.
 
 import { hkdfSync } from 'node:crypto'
-import { networkKeyName } from '@skep/wire/crypto/network-key.ts'
+import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import type { Api, KubeObject, MemberAddress } from '../api/clients.ts'
 import { withDefaults, withRepository } from '../api/defaults.ts'
 import { CLUSTER_LABEL, identity } from '../api/labels.ts'
@@ -198,7 +198,7 @@ const readKey = async (
   return {
     secretName: secret.metadata.name,
     made,
-    names: lines.map((line) => networkKeyName(line, hkdfSync)),
+    names: lines.map((line) => networkKeyId(line, hkdfSync)),
     rotation,
     phase,
   }

@@ -4,7 +4,7 @@
 
 import { hkdfSync } from 'node:crypto'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { networkKeyName } from '@skep/wire/crypto/network-key.ts'
+import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import { CLUSTER_LABEL, ORDINAL_LABEL, PART_LABEL, PURPOSE_LABEL } from '../api/labels.ts'
 import { claimName, ordinalOf, podName } from '../api/names.ts'
 import { fingerprint, rfc3339 } from '../api/units.ts'
@@ -327,7 +327,7 @@ export class Kubernetes {
       .split('\n')
       .filter((line) => line !== '')
       .map((line) => {
-        const name = this.keyNames.get(line) ?? networkKeyName(line, hkdfSync)
+        const name = this.keyNames.get(line) ?? networkKeyId(line, hkdfSync)
         this.keyNames.set(line, name)
         return name
       })

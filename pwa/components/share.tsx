@@ -17,9 +17,9 @@ export function Share({ infoHash, name }: { infoHash: string; name: string }) {
     ticketsLeftOut: 0,
     tickets: false,
   })
-  const load = async (tickets: boolean): Promise<void> => {
-    const exported = (await send({ command: 'export', torrent: infoHash, tickets })) as Exported
-    setExport({ ...exported, tickets })
+  const load = async (passkeys: boolean): Promise<void> => {
+    const exported = (await send({ command: 'export', torrent: infoHash, passkeys })) as Exported
+    setExport({ ...exported, tickets: passkeys })
   }
   const open = async (): Promise<void> => {
     await load(false)

@@ -93,7 +93,7 @@ test('re-sorts the list only if a change can affect the order', () => {
 
 test('maps pieces to fewer or more columns', () => {
   const have = btoa(String.fromCharCode(0b11000000))
-  const map = { count: 4, lengthBytes: 1, have, begun: [2], peers: btoa(String.fromCharCode(9, 9, 3, 1)) }
+  const map = { count: 4, lengthBytes: 1, have, partial: [2], peers: btoa(String.fromCharCode(9, 9, 3, 1)) }
   assert.deepEqual(columns(map, 2), [
     { have: 1, begun: false, peers: 0 },
     { have: 0, begun: true, peers: 1 },

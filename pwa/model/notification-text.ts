@@ -1,7 +1,7 @@
 // Turns a push notification into display text and a click target. Unknown kinds from a newer sender are
 // ignored.
 
-import type { Notice } from '@skep/wire/agent/notification.ts'
+import type { AgentNotification } from '@skep/wire/agent/notification.ts'
 import { addressOf } from './route.ts'
 
 export type DisplayedNotification = {
@@ -23,7 +23,7 @@ export type NotificationMessages = {
 }
 
 /** Returns what to display, or null for an unknown kind. */
-export function textOf(notice: Notice, messages: NotificationMessages): DisplayedNotification | null {
+export function textOf(notice: AgentNotification, messages: NotificationMessages): DisplayedNotification | null {
   const text = messageFor(notice, messages)
   if (text === null) return null
   const { title, body } = text
@@ -39,7 +39,7 @@ export function textOf(notice: Notice, messages: NotificationMessages): Displaye
   }
 }
 
-function messageFor(notice: Notice, messages: NotificationMessages): NotificationText | null {
+function messageFor(notice: AgentNotification, messages: NotificationMessages): NotificationText | null {
   switch (notice.kind) {
     case 'test':
       return messages.test()

@@ -11,10 +11,10 @@ export type Column = {
   readonly peers: number
 }
 
-export function columns({ count, have, begun, peers }: PieceMap, width: number): Column[] {
+export function columns({ count, have, partial, peers }: PieceMap, width: number): Column[] {
   const bits = bytesOf(have)
   const seen = peers === null ? null : bytesOf(peers)
-  const arriving = new Set(begun)
+  const arriving = new Set(partial)
   const has = (piece: number): boolean => ((bits[piece >> 3] ?? 0) & (128 >> (piece & 7))) !== 0
   return Array.from({ length: width }, (_, x) => {
     const from = Math.floor((x * count) / width)

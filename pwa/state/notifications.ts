@@ -3,7 +3,7 @@
 
 import { signal } from '@preact/signals'
 import type { PushKey } from '@skep/wire/agent/control.ts'
-import { type Notice, noticeOf } from '@skep/wire/agent/notification.ts'
+import { type AgentNotification, notificationFor } from '@skep/wire/agent/notification.ts'
 import { send } from './outbox.ts'
 import { textOf } from '../model/notification-text.ts'
 import { showToast } from './toast.ts'
@@ -82,14 +82,14 @@ async function setMode(chosen: NotificationMode): Promise<void> {
     chosen !== 'page'
       ? null
       : (before, after) => {
-          const notice = noticeOf(before, after)
+          const notice = notificationFor(before, after)
           if (notice !== null) void show(notice)
         }
   await write('preferences', 'notices', chosen)
 }
 
 /** Shows a toast if the tab is visible, otherwise a system notification. */
-async function show(notice: Notice): Promise<void> {
+async function show(notice: AgentNotification): Promise<void> {
   const text = textOf(notice, lazyMessages.value.notices)
   if (text === null) return
   const { title, body, tag, address } = text

@@ -3,13 +3,13 @@
 // relay are not trusted, except for pairing rejections.
 
 import {
-  keyText,
+  encodeKey,
   NAMEPLATE_LENGTH,
   PAIRING_CHANNEL,
   RELAY_CLOSE,
-  readKey,
+  decodeKey,
   SESSION_PROLOGUE,
-  TO,
+  TARGET,
   WEB_UI_PROTOCOL,
 } from '@skep/wire/agent/agent-relay.ts'
 import { MAX_CONTROL_MESSAGE_BYTES, RELAY_PATH, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
@@ -31,7 +31,7 @@ type ClientHandshake = { readonly message: Uint8Array; finish(response: Uint8Arr
 function byKey(key: Uint8Array): ClientHandshake {
   const { message, finish } = noiseInitiate(key, SESSION_PROLOGUE)
   return {
-    message: Uint8Array.of(TO.key, ...key, ...message),
+    message: Uint8Array.of(TARGET.key, ...key, ...message),
     finish: (response) => finish(response)?.ciphers ?? null,
   }
 }
@@ -39,10 +39,10 @@ function byKey(key: Uint8Array): ClientHandshake {
 function byCode(code: string): ClientHandshake {
   const session = crypto.getRandomValues(new Uint8Array(SESSION_BYTES))
   const channel = new TextEncoder().encode(PAIRING_CHANNEL)
-  const shared = share({ password: code, channel, session, begins: true })
+  const shared = share({ password: code, channel, session, isInitiator: true })
   const nameplate = new TextEncoder().encode(code.slice(0, NAMEPLATE_LENGTH))
   return {
-    message: Uint8Array.of(TO.plate, ...nameplate, ...session, ...shared.share),
+    message: Uint8Array.of(TARGET.nameplate, ...nameplate, ...session, ...shared.share),
     finish: (response) => {
       const secret = shared.finish(response)
       return secret === null ? null : ciphersOf(secret, channel, true)
@@ -77,7 +77,7 @@ class RelayedSocket implements Socket {
     webSocket.onmessage = ({ data }) => {
       const bytes = new Uint8Array(data as ArrayBuffer)
       this.recordsReceived++
-      if (this.sealed !== null) return this.sealed.hear(bytes)
+      if (this.sealed !== null) return this.sealed.receive(bytes)
       clearTimeout(this.handshakeTimer)
       const ciphers = finish(bytes)
       if (ciphers === null) return webSocket.close()
@@ -93,12 +93,12 @@ class RelayedSocket implements Socket {
     this.readyState = WebSocket.OPEN
     this.sealed = new EncryptedChannel({
       ciphers,
-      mostBytes: MAX_CONTROL_MESSAGE_BYTES,
+      maxMessageBytes: MAX_CONTROL_MESSAGE_BYTES,
       send: (record) => {
         if (this.webSocket.readyState === WebSocket.OPEN) this.webSocket.send(Uint8Array.from(record))
       },
-      heard: (data) => this.onmessage?.({ data }),
-      closed: (code, reason) => this.ended(code, reason),
+      onMessage: (data) => this.onmessage?.({ data }),
+      onClose: (code, reason) => this.ended(code, reason),
     })
   }
 
@@ -121,7 +121,7 @@ class RelayedSocket implements Socket {
 
 /** Connects to an agent by its public key, in the format of `keyText`. */
 export const dial = (key: string, token: string, home: string | null): Socket =>
-  new RelayedSocket(byKey(readKey(key)!), token, home)
+  new RelayedSocket(byKey(decodeKey(key)!), token, home)
 
 export type RelayedReply = PairingReply & { readonly key?: string; readonly agent?: string }
 
@@ -135,7 +135,7 @@ export function pairBy(
   request: object,
   home: string | null,
 ): Promise<RelayedReply> {
-  const known = key === null ? null : readKey(key)
+  const known = key === null ? null : decodeKey(key)
   return new Promise((resolve, reject) => {
     const socket = new RelayedSocket(
       known === null ? byCode(code) : byKey(known),
@@ -145,7 +145,7 @@ export function pairBy(
     socket.onmessage = ({ data }) => {
       const reply = JSON.parse(data as string) as RelayedReply
       // The handshake authenticated this key, so ignore any other key in the reply.
-      resolve({ ...reply, ...(known === null ? {} : { key: keyText(known) }) })
+      resolve({ ...reply, ...(known === null ? {} : { key: encodeKey(known) }) })
     }
     socket.onclose = ({ code: end, reason }) =>
       end === RELAY_CLOSE.code ? resolve({ refused: reason as 'wrong' }) : reject(new Error(reason))

@@ -1,6 +1,6 @@
 // Creates a push subscription for one sender. It has a timeout, because browsers wait forever when offline.
 
-import type { PushSubscribed } from '@skep/wire/agent/control-fields.ts'
+import type { PushSubscriptionJson } from '@skep/wire/agent/control-fields.ts'
 
 /** Timeout in milliseconds. */
 const TIMEOUT_MS = 15_000
@@ -12,7 +12,7 @@ const TIMEOUT_MS = 15_000
 export async function subscribe(
   { pushManager }: ServiceWorkerRegistration,
   publicKey: string,
-): Promise<PushSubscribed> {
+): Promise<PushSubscriptionJson> {
   const applicationServerKey = Uint8Array.from(
     atob(publicKey.replaceAll('-', '+').replaceAll('_', '/')),
     (character) => character.charCodeAt(0),

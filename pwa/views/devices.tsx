@@ -2,7 +2,7 @@
 
 import type { DeviceRow, Devices as Listed, PairingOffer } from '@skep/wire/agent/control.ts'
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
-import { formatPairingCode, pairingAddress, relayedAddress } from '@skep/wire/agent/pairing.ts'
+import { formatPairingCode, pairingUrl, relayedPairingUrl } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { send, showCommandError } from '../state/outbox.ts'
 import { QrCode } from '../components/qr-code.tsx'
@@ -25,7 +25,7 @@ export function Devices() {
           <li key={device.name}>
             <span>
               <bdi>{device.name}</bdi>
-              {device.own ? ` (${w.thisDevice})` : ''}
+              {device.current ? ` (${w.thisDevice})` : ''}
               <small>{device.connected ? w.connected : w.seen(when(device.seenAt))}</small>
             </span>
             <Revoke name={device.name} done={refresh} />
@@ -81,12 +81,12 @@ function pairingUrlOf(offer: PairingOffer): typeof NO_PAIRING_URL {
   const isDirectlyReachable = !(local && origin === offer.origins[0])
   // A client connected through the relay cannot tell whether the agent is directly reachable.
   if (relay === null || (isDirectlyReachable && paired.value?.key === undefined))
-    return { origin, address: pairingAddress(origin, code), isThere: isDirectlyReachable }
+    return { origin, address: pairingUrl(origin, code), isThere: isDirectlyReachable }
   const cluster = isServedByTracker ? location.origin : relay.origin
   return {
     ...{
       origin: `${cluster}${AGENTS_PATH}`,
-      address: relayedAddress(cluster, code, relay.key),
+      address: relayedPairingUrl(cluster, code, relay.key),
       isThere: true,
     },
   }

@@ -11,11 +11,11 @@ export function Log() {
   if (lines.length === 0) return <p class="nothing">{lazyMessages.value.nothingHappened}</p>
   return (
     <ol class="log" reversed>
-      {lines.toReversed().map(({ at, what, about }) => (
-        <li key={`${at} ${what} ${about}`}>
+      {lines.toReversed().map(({ at, kind, detail }) => (
+        <li key={`${at} ${kind} ${detail}`}>
           <time dateTime={new Date(at).toISOString()}>{timeOf(at)}</time>
           <span>
-            {lazyMessages.value.happened[what]} <bdi>{about}</bdi>
+            {lazyMessages.value.happened[kind]} <bdi>{detail}</bdi>
           </span>
         </li>
       ))}

@@ -194,7 +194,7 @@ function Peers({ infoHash }: { infoHash: string }) {
             <span>{each.client}</span>
             <span>{percent(each.progress, locale)}</span>
             <Rates of={each} />
-            {each.servedFor ? <span>{w.served[each.servedFor]}</span> : null}
+            {each.unchokeReason ? <span>{w.served[each.unchokeReason]}</span> : null}
             {each.encrypted ? <span>{w.encrypted}</span> : null}
           </span>
           <select

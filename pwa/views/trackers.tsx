@@ -70,7 +70,7 @@ function useMembers(): NameOf {
 }
 
 function Facts({ of, nameOf }: { of: TrackerRow; nameOf: NameOf }) {
-  const { state, problem, seeders, leechers, answeredBy, nextAt } = of
+  const { state, problem, seeders, leechers, lastEndpoint, nextAt } = of
   const w = lazyMessages.value
   return (
     <>
@@ -78,7 +78,7 @@ function Facts({ of, nameOf }: { of: TrackerRow; nameOf: NameOf }) {
       {state === 'waiting' ? <span>{w.spare}</span> : null}
       {seeders === null || state === 'waiting' ? null : <span>↑ {seeders}</span>}
       {leechers === null || state === 'waiting' ? null : <span>↓ {leechers}</span>}
-      {answeredBy === null ? null : <span>{w.answered(nameOf(answeredBy))}</span>}
+      {lastEndpoint === null ? null : <span>{w.answered(nameOf(lastEndpoint))}</span>}
       {state === 'announcing' ? (
         <span>{w.asks}</span>
       ) : nextAt === null ? null : (

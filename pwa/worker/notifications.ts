@@ -1,7 +1,7 @@
 // Shows Web Push messages as notifications in the user's language, and opens the related screen on click.
 // Every message must produce a notification, or browsers revoke the permission.
 
-import type { Notice } from '@skep/wire/agent/notification.ts'
+import type { AgentNotification } from '@skep/wire/agent/notification.ts'
 import { type DisplayedNotification, type NotificationMessages, textOf } from '../model/notification-text.ts'
 import { read } from '../storage/indexed-db.ts'
 import { lazyEn } from '../locales/lazy-en.ts'
@@ -38,7 +38,7 @@ function noticeIn(
   messages: NotificationMessages,
 ): DisplayedNotification | null {
   try {
-    return textOf(data?.json() as Notice, messages)
+    return textOf(data?.json() as AgentNotification, messages)
   } catch {
     return null
   }

@@ -7,8 +7,8 @@ import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { newCommand, UsageError } from '@skep/cli/command.ts'
 import { completion as completionOf } from '@skep/cli/options/completion.ts'
-import type { Given as AnyGiven } from '@skep/cli/options/layers.ts'
-import { layer } from '@skep/cli/options/layers.ts'
+import type { ConfigInputs as AnyGiven } from '@skep/cli/options/layers.ts'
+import { mergeLayers } from '@skep/cli/options/layers.ts'
 import { printConfig } from '@skep/cli/options/manual.ts'
 import { type Option, variableOf } from '@skep/cli/options/options.ts'
 import { parseBytes, parseMilliseconds, showBytes, showMilliseconds } from '@skep/cli/options/values.ts'
@@ -24,10 +24,10 @@ import { hasPeers, replicaAddressOf } from './validation.ts'
 const completion = (shell: string): string =>
   completionOf(shell, {
     commands: [['tracker', 'run one']],
-    configured: ['start', 'tracker'],
+    commandsWithOptions: ['start', 'tracker'],
     table: TABLE,
-    own: { start: [{ flag: 'replicas', note: "a cluster's [size]" }] },
-    words: { ctl: ['status', '--json'] },
+    extraFlags: { start: [{ flag: 'replicas', description: "a cluster's [size]" }] },
+    subcommands: { ctl: ['status', '--json'] },
   })
 
 type Given = AnyGiven<TrackerConfig>
@@ -35,14 +35,14 @@ const given = (some: Partial<Given>): Given => ({ flags: new Map(), environment:
 const file = (text: string): Given['file'] => ({ path: 'skep.yaml', text })
 
 function config(some: Partial<Given>): TrackerConfig {
-  const layered = layer(TABLE, given(some))
-  assert.ok(layered.ok, layered.ok ? '' : layered.faults.join('\n'))
+  const layered = mergeLayers(TABLE, given(some))
+  assert.ok(layered.ok, layered.ok ? '' : layered.errors.join('\n'))
   return layered.config
 }
 
 function errorsOf(some: Partial<Given>): readonly string[] {
-  const layered = layer(TABLE, given(some))
-  return layered.ok ? [] : layered.faults
+  const layered = mergeLayers(TABLE, given(some))
+  return layered.ok ? [] : layered.errors
 }
 
 /** Parses a command line as `skep tracker` does. */
@@ -60,7 +60,7 @@ test('precedence is flag, then environment variable, then file, then default', (
   }
   const { udpPort, httpPort, controlPort, replicaPort } = config(all)
   assert.deepEqual([udpPort, httpPort, controlPort, replicaPort], [4, 30, 200, 5560])
-  const layered = layer(TABLE, given(all))
+  const layered = mergeLayers(TABLE, given(all))
   assert.ok(layered.ok)
   const sources = (['udpPort', 'httpPort', 'controlPort', 'replicaPort'] as const).map((key) =>
     layered.sources.get(key),
@@ -215,7 +215,7 @@ test('the output of --print-config parses back to the same configuration', () =>
       SKEP_FULL_SCRAPE: 'yes',
     },
   }
-  const first = layer(TABLE, given(some))
+  const first = mergeLayers(TABLE, given(some))
   assert.ok(first.ok)
   const text = printConfig(TABLE, first.config, first.sources, null)
   assert.deepEqual(config({ file: file(text) }), first.config)
@@ -227,8 +227,8 @@ test('the output of --print-config parses back to the same configuration', () =>
 test('every default is valid and round-trips through its display form', () => {
   for (const key of CONFIG_KEYS) {
     const option = OPTIONS[key] as Option<unknown>
-    assert.deepEqual(v.parse(option.type.schema, option.type.show(option.default)), option.default, key)
-    assert.match(option.sentence, /\.$/, key)
+    assert.deepEqual(v.parse(option.type.schema, option.type.format(option.default)), option.default, key)
+    assert.match(option.description, /\.$/, key)
   }
 })
 
@@ -252,8 +252,8 @@ test('sizes and durations round-trip, and their parsers never throw', () => {
 test('any file content is either accepted or rejected with a message', () => {
   fc.assert(
     fc.property(fc.oneof(fc.string(), fc.json()), (text) => {
-      const layered = layer(TABLE, given({ file: file(text) }))
-      assert.ok(layered.ok || layered.faults.every((message) => message.length > 0))
+      const layered = mergeLayers(TABLE, given({ file: file(text) }))
+      assert.ok(layered.ok || layered.errors.every((message) => message.length > 0))
     }),
   )
 })

@@ -48,7 +48,7 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'addresses',
     type: NAME,
     default: 'r0',
-    sentence: 'Name of this replica, unique within the cluster.',
+    description: 'Name of this replica, unique within the cluster.',
   },
   id: {
     flag: 'id',
@@ -56,49 +56,49 @@ export const OPTIONS: Options<ConfigKey> = {
     type: optionalCount('number', 1, 65_535),
     default: null,
     defaultText: 'the number at the end of its name plus one (r0 gets 1), or the lowest free ID',
-    sentence: 'Short numeric ID of this replica, unique within the cluster.',
+    description: 'Short numeric ID of this replica, unique within the cluster.',
   },
   hosts: {
     flag: 'host',
     group: 'addresses',
     type: ADDRESSES,
     default: ['0.0.0.0', '::'],
-    sentence: 'Addresses to listen on for UDP and HTTP announces.',
+    description: 'Addresses to listen on for UDP and HTTP announces.',
   },
   udpPort: {
     flag: 'udp-port',
     group: 'addresses',
     type: PORT,
     default: 6969,
-    sentence: 'UDP port of the tracker (BEP 15).',
+    description: 'UDP port of the tracker (BEP 15).',
   },
   httpPort: {
     flag: 'http-port',
     group: 'addresses',
     type: PORT,
     default: 8168,
-    sentence: 'TCP port for HTTP announces and scrapes, the web UI, /stats and /metrics.',
+    description: 'TCP port for HTTP announces and scrapes, the web UI, /stats and /metrics.',
   },
   healthPort: {
     flag: 'health-port',
     group: 'addresses',
     type: PORT,
     default: 8167,
-    sentence: 'Dedicated TCP port for the /livez and /readyz probes. Skipped if the default port is in use.',
+    description: 'Dedicated TCP port for the /livez and /readyz probes. Skipped if the default port is in use.',
   },
   proxiedUdpHost: {
     flag: 'proxied-udp-host',
     group: 'addresses',
     type: ADDRESS,
     default: '127.0.0.1',
-    sentence: 'Address to listen on for proxied UDP.',
+    description: 'Address to listen on for proxied UDP.',
   },
   proxiedUdpPort: {
     flag: 'proxied-udp-port',
     group: 'addresses',
     type: PORT,
     default: 5557,
-    sentence:
+    description:
       'UDP port for proxies and the multicast sidecar. Each datagram needs a PROXY v2 or SPP header. 0 disables it. Skipped if the default port is in use.',
   },
   controlHost: {
@@ -106,14 +106,14 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'addresses',
     type: HOST,
     default: '127.0.0.1',
-    sentence: 'Address of the control API. Without --tls-cert, tokens are sent unencrypted.',
+    description: 'Address of the control API. Without --tls-cert, tokens are sent unencrypted.',
   },
   controlPort: {
     flag: 'control-port',
     group: 'addresses',
     type: PORT,
     default: 8169,
-    sentence: 'TCP port of the control API, which skep ctl uses.',
+    description: 'TCP port of the control API, which skep ctl uses.',
   },
   ...REPLICA_OPTIONS,
   memoryBytes: {
@@ -121,14 +121,14 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'cluster',
     type: bytes(16 * MIB, 1024 * GIB),
     default: 512 * MIB,
-    sentence: 'Maximum size of the swarm table, fixed at bootstrap. Memory is used only as the table fills.',
+    description: 'Maximum size of the swarm table, fixed at bootstrap. Memory is used only as the table fills.',
   },
   peerDetails: {
     flag: 'peer-details',
     group: 'cluster',
     type: SWITCH,
     default: true,
-    sentence:
+    description:
       'Store the peer_id and byte counts of each peer, fixed at bootstrap. With off, a peer needs about a third of the memory.',
   },
   intervalSeconds: {
@@ -136,42 +136,42 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'cluster',
     type: seconds(10, 86_400),
     default: 1800,
-    sentence: 'Announce interval under normal load.',
+    description: 'Announce interval under normal load.',
   },
   intervalMaxSeconds: {
     flag: 'interval-max',
     group: 'cluster',
     type: seconds(10, 86_400),
     default: 3600,
-    sentence: 'Maximum announce interval under heavy load. A silent peer expires after twice this time.',
+    description: 'Maximum announce interval under heavy load. A silent peer expires after twice this time.',
   },
   targetResponseRate: {
     flag: 'target-response-rate',
     group: 'cluster',
     type: count('responses/s', 1, 100_000_000),
     default: 100_000,
-    sentence: 'Responses per second above which this replica starts to lengthen the announce interval.',
+    description: 'Responses per second above which this replica starts to lengthen the announce interval.',
   },
   numwantDefault: {
     flag: 'numwant-default',
     group: 'cluster',
     type: count('peers', 0, 1000),
     default: 50,
-    sentence: 'Number of peers returned to a client that sends no numwant.',
+    description: 'Number of peers returned to a client that sends no numwant.',
   },
   numwantMax: {
     flag: 'numwant-max',
     group: 'cluster',
     type: count('peers', 1, 1000),
     default: 200,
-    sentence: 'Maximum number of peers in a response.',
+    description: 'Maximum number of peers in a response.',
   },
   allowPrivate: {
     flag: 'allow-private-ips',
     group: 'cluster',
-    type: { ...choice('auto', 'on', 'off'), bare: true },
+    type: { ...choice('auto', 'on', 'off'), valueOptional: true },
     default: 'auto',
-    sentence:
+    description:
       'Peers with private IP addresses: auto returns them only to clients with private addresses, on treats them like any peer, and off rejects them.',
   },
   publish: {
@@ -179,21 +179,21 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'cluster',
     type: choice('anyone', 'token', 'nobody'),
     default: 'anyone',
-    sentence: "Who may register a torrent's name and size. The first registration wins.",
+    description: "Who may register a torrent's name and size. The first registration wins.",
   },
   lsd: {
     flag: 'lsd',
     group: 'cluster',
     type: SWITCH,
     default: false,
-    sentence: 'Let the multicast sidecar add peers found by Local Service Discovery (BEP 14).',
+    description: 'Let the multicast sidecar add peers found by Local Service Discovery (BEP 14).',
   },
   passkeys: {
     flag: 'passkeys',
     group: 'cluster',
     type: choice('off', 'optional', 'required'),
     default: 'off',
-    sentence:
+    description:
       'Personal announce URLs: off ignores passkeys, optional records the usage of clients that have one, and required rejects all other clients.',
   },
   allowList: {
@@ -201,21 +201,21 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'access',
     type: OPTIONAL_FILE,
     default: null,
-    sentence: 'File of info_hashes to track; all other torrents are rejected. Reloaded on change.',
+    description: 'File of info_hashes to track; all other torrents are rejected. Reloaded on change.',
   },
   denyList: {
     flag: 'deny-list',
     group: 'access',
     type: OPTIONAL_FILE,
     default: null,
-    sentence: 'File of info_hashes to reject; their peers are removed. Reloaded on change.',
+    description: 'File of info_hashes to reject; their peers are removed. Reloaded on change.',
   },
   denyNetworks: {
     flag: 'deny-networks',
     group: 'access',
     type: OPTIONAL_FILE,
     default: null,
-    sentence:
+    description:
       'File of networks whose traffic is dropped, such as 192.0.2.0/24 or 2001:db8::/32. Reloaded on change.',
   },
   floodThreshold: {
@@ -223,7 +223,7 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'access',
     type: count('changes/s', 0, 10_000_000),
     default: 40_000,
-    sentence:
+    description:
       'Joins, completions and leaves per second above which this replica applies rate limits. Changes from the busiest addresses, networks and torrents then get a response but are not stored. When datagrams queue up, heavy senders are served last. 0 disables both.',
   },
   udpWorkers: {
@@ -232,14 +232,14 @@ export const OPTIONS: Options<ConfigKey> = {
     type: count('threads', 1, 64),
     default: defaultWorkers(),
     defaultText: 'the number of cores minus one, from 1 to 8',
-    sentence: 'Number of threads that serve UDP.',
+    description: 'Number of threads that serve UDP.',
   },
   udpEngine: {
     flag: 'udp-engine',
     group: 'udp',
     type: choice('auto', 'mmsg', 'dgram', 'xdp'),
     default: 'auto',
-    sentence:
+    description:
       "UDP implementation: mmsg uses recvmmsg batches on Linux, dgram uses Node's sockets, and xdp uses AF_XDP on --udp-interface. xdp has the highest throughput per core, but announces bypass the host's firewall.",
   },
   udpInterface: {
@@ -247,28 +247,28 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'udp',
     type: OPTIONAL_INTERFACE,
     default: null,
-    sentence: 'Network interface for --udp-engine xdp.',
+    description: 'Network interface for --udp-engine xdp.',
   },
   udpMaxResponseBytes: {
     flag: 'udp-max-response-size',
     group: 'udp',
     type: bytes(512, 1472),
     default: 1200,
-    sentence: 'Maximum size of a UDP response. Larger responses hold more peers but may be fragmented.',
+    description: 'Maximum size of a UDP response. Larger responses hold more peers but may be fragmented.',
   },
   udpReceiveBufferBytes: {
     flag: 'udp-receive-buffer',
     group: 'udp',
     type: bytes(64 * KIB, GIB),
     default: 16 * MIB,
-    sentence: 'Receive buffer size to request for each UDP socket. Linux limits it to net.core.rmem_max.',
+    description: 'Receive buffer size to request for each UDP socket. Linux limits it to net.core.rmem_max.',
   },
   udpBatchDelayMicroseconds: {
     flag: 'udp-batch-delay',
     group: 'udp',
     type: count('microseconds', 0, 5000),
     default: 200,
-    sentence:
+    description:
       'How long a worker with spare CPU time waits to collect a steady stream of requests into one batch. 0 disables the delay.',
   },
   connectionIdGraceSeconds: {
@@ -276,14 +276,14 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'udp',
     type: seconds(0, 3600),
     default: 120,
-    sentence: 'How long a connection ID stays valid beyond the lifetime in BEP 15, in steps of 2m.',
+    description: 'How long a connection ID stays valid beyond the lifetime in BEP 15, in steps of 2m.',
   },
   requestTimeoutMs: {
     flag: 'request-timeout',
     group: 'udp',
     type: milliseconds(100, 60_000),
     default: 3500,
-    sentence:
+    description:
       'How long a request waits for its change to commit, or for a leader. Unless set, it is --keepalive times --missed, plus 1.5s.',
   },
   intervalMinSeconds: {
@@ -292,7 +292,7 @@ export const OPTIONS: Options<ConfigKey> = {
     type: seconds(0, 86_400),
     default: 0,
     defaultText: '0s (omitted)',
-    sentence:
+    description:
       'The "min interval" of HTTP responses, capped at --interval. 0 omits it. aria2 uses it as its announce interval, so 1m makes aria2 announce 30 times too often.',
   },
   trustedProxies: {
@@ -300,7 +300,7 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'http',
     type: NETWORKS,
     default: [],
-    sentence:
+    description:
       'Networks that may report client addresses: by X-Forwarded-For (the rightmost untrusted address is the client), by the PROXY protocol, or through --proxied-udp-port.',
   },
   fullScrape: {
@@ -308,21 +308,21 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'http',
     type: SWITCH,
     default: false,
-    sentence: 'Return all torrents for a scrape without an info_hash.',
+    description: 'Return all torrents for a scrape without an info_hash.',
   },
   maxHttpConnections: {
     flag: 'max-http-connections',
     group: 'http',
     type: count('connections', 1, 1_000_000),
     default: 10_000,
-    sentence: 'Maximum number of open HTTP connections. One IP address may use a quarter of them.',
+    description: 'Maximum number of open HTTP connections. One IP address may use a quarter of them.',
   },
   relayAgents: {
     flag: 'relay-agents',
     group: 'http',
     type: choice('nobody', 'passkey', 'anyone'),
     default: 'passkey',
-    sentence:
+    description:
       'Which agents may use this replica as a relay for remote control (skep agent --relay): nobody, those with a passkey or client key, or anyone.',
   },
   tlsCert: {
@@ -330,7 +330,7 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'tls',
     type: OPTIONAL_FILE,
     default: null,
-    sentence:
+    description:
       'PEM file with the certificate, followed by any intermediate certificates. Reloaded on change. skep ctl certs creates test certificates.',
   },
   tlsKey: {
@@ -338,7 +338,7 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'tls',
     type: OPTIONAL_FILE,
     default: null,
-    sentence: 'PEM file with the unencrypted private key for --tls-cert. Reloaded on change.',
+    description: 'PEM file with the unencrypted private key for --tls-cert. Reloaded on change.',
   },
   tls: {
     flag: 'tls',
@@ -346,7 +346,7 @@ export const OPTIONS: Options<ConfigKey> = {
     type: choice('required', 'optional', 'off'),
     default: 'optional',
     defaultText: 'optional with a certificate, otherwise off',
-    sentence:
+    description:
       'TLS on the HTTP and control ports: optional also accepts plain HTTP, and required redirects it to HTTPS. The control API always accepts plain HTTP from loopback.',
   },
   hsts: {
@@ -354,20 +354,20 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'tls',
     type: SWITCH,
     default: false,
-    sentence: 'Send the HSTS header, so that browsers use only HTTPS for six months. This is hard to undo.',
+    description: 'Send the HSTS header, so that browsers use only HTTPS for six months. This is hard to undo.',
   },
   logLevel: {
     flag: 'log-level',
     group: 'log',
     type: choice('trace', 'debug', 'info', 'warn', 'error', 'fatal'),
     default: 'info',
-    sentence: 'Minimum severity to log. Requests are never logged.',
+    description: 'Minimum severity to log. Requests are never logged.',
   },
   logFormat: {
     flag: 'log-format',
     group: 'log',
     type: choice('auto', 'json', 'pretty'),
     default: 'auto',
-    sentence: 'Log format. auto uses pretty on a terminal and json otherwise.',
+    description: 'Log format. auto uses pretty on a terminal and json otherwise.',
   },
 }

@@ -6,7 +6,7 @@ import { closeSync, existsSync, fsyncSync, openSync, renameSync, writeSync } fro
 import { join } from 'node:path'
 import { readConfigFile } from '@skep/cli/options/flags.ts'
 import type { NamedText } from '@skep/cli/options/layers.ts'
-import { shownValue } from '@skep/cli/options/manual.ts'
+import { formattedValue } from '@skep/cli/options/manual.ts'
 import { OPTIONS } from './options.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
 import { type Configured, type Sources, TABLE } from './table.ts'
@@ -50,7 +50,7 @@ export class Setup {
 
   shown(): ShownOption[] {
     return CHANGEABLE.map((key) => {
-      const value = shownValue(TABLE, this.config, key)
+      const value = formattedValue(TABLE, this.config, key)
       return {
         name: OPTIONS[key].flag,
         value: value === null ? '' : Array.isArray(value) ? value.join(',') : String(value),
@@ -80,8 +80,8 @@ export class Setup {
       else values.set(name, value)
     }
     const text = `${JSON.stringify(Object.fromEntries(values), null, 2)}\n`
-    const layered = this.configured.below({ path: FILE, text })
-    if (!layered.ok) return layered.faults.join('\n').replaceAll(`${FILE}: `, '--')
+    const layered = this.configured.withOverrides({ path: FILE, text })
+    if (!layered.ok) return layered.errors.join('\n').replaceAll(`${FILE}: `, '--')
     writeAtomically(join(dataDir, FILE), text)
     this.config = layered.config
     this.sources = layered.sources

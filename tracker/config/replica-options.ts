@@ -59,7 +59,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: MEMBERS,
     default: [],
-    sentence:
+    description:
       'The replicas that form a new cluster, including this one. Use the same list on each. The cluster bootstraps once all are running.',
   },
   join: {
@@ -67,7 +67,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: HOST_PORTS,
     default: [],
-    sentence:
+    description:
       'Replicas of an existing cluster to join. This replica starts as a learner and is promoted when it has caught up.',
   },
   peersFile: {
@@ -75,7 +75,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: OPTIONAL_FILE,
     default: null,
-    sentence:
+    description:
       'JSON file with addresses of other replicas, as ["host:port", ...]. A new replica uses it like --join, and a member uses it to find replicas that have moved. Reloaded on change.',
   },
   replicaPort: {
@@ -83,7 +83,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: PORT,
     default: 5560,
-    sentence:
+    description:
       'TCP port for traffic between replicas. Opened only with --initial-members, --join or --peers-file.',
   },
   replicaHost: {
@@ -91,7 +91,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: HOST,
     default: '0.0.0.0',
-    sentence: 'Address to listen on for other replicas. All traffic between replicas is encrypted.',
+    description: 'Address to listen on for other replicas. All traffic between replicas is encrypted.',
   },
   replicaAddress: {
     flag: 'replica-address',
@@ -99,7 +99,7 @@ export const REPLICA_OPTIONS: Options<
     type: OPTIONAL_HOST_PORT,
     default: null,
     defaultText: 'its address in --initial-members, or else --replica-host and --replica-port',
-    sentence:
+    description:
       'Address that this replica advertises to the others. Host names are resolved for each connection.',
   },
   replicaTlsCert: {
@@ -107,7 +107,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: OPTIONAL_FILE,
     default: null,
-    sentence:
+    description:
       'PEM file with the certificate for traffic between replicas. It must be issued for --name; do not use the public certificate. Reloaded on change.',
   },
   replicaTlsKey: {
@@ -115,21 +115,21 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: OPTIONAL_FILE,
     default: null,
-    sentence: 'PEM file with the private key for --replica-tls-cert. Reloaded on change.',
+    description: 'PEM file with the private key for --replica-tls-cert. Reloaded on change.',
   },
   replicaTlsCa: {
     flag: 'replica-tls-ca',
     group: 'replicas',
     type: OPTIONAL_FILE,
     default: null,
-    sentence: 'PEM file with the CAs that issue replica certificates. Reloaded on change.',
+    description: 'PEM file with the CAs that issue replica certificates. Reloaded on change.',
   },
   replicaTls: {
     flag: 'replica-tls',
     group: 'replicas',
     type: choice('optional', 'required'),
     default: 'optional',
-    sentence:
+    description:
       'Authentication between replicas: optional uses the network key on --replica-port and certificates on --replica-tls-port, and required uses certificates on both.',
   },
   replicaTlsPort: {
@@ -137,7 +137,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: PORT,
     default: 5561,
-    sentence:
+    description:
       'TCP port for replicas that authenticate with certificates. Opened only with --replica-tls-cert.',
   },
   learner: {
@@ -145,14 +145,14 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: SWITCH,
     default: false,
-    sentence: 'Join as a permanent learner, which serves clients but never votes.',
+    description: 'Join as a permanent learner, which serves clients but never votes.',
   },
   maxVoters: {
     flag: 'max-voters',
     group: 'replicas',
     type: count('voters', 1, 9),
     default: 5,
-    sentence:
+    description:
       'Maximum number of voters. Learners are promoted automatically up to this limit, keeping the number of voters odd.',
   },
   raiseClusterVersionAfterMs: {
@@ -160,7 +160,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: millisecondsOrNever(0, 30 * DAY_MS),
     default: 600_000,
-    sentence:
+    description:
       'How long an upgraded replica runs before it agrees to raise the cluster version. Once all replicas agree, a rollback is no longer possible. Set never on one replica to keep the rollback open.',
   },
   preferHighest: {
@@ -168,21 +168,21 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: SWITCH,
     default: true,
-    sentence: 'Transfer leadership to the up-to-date voter with the highest --id.',
+    description: 'Transfer leadership to the up-to-date voter with the highest --id.',
   },
   keepaliveMs: {
     flag: 'keepalive',
     group: 'replicas',
     type: milliseconds(50, 60_000),
     default: 1000,
-    sentence: 'Raft heartbeat interval. Use the same value on all replicas.',
+    description: 'Raft heartbeat interval. Use the same value on all replicas.',
   },
   missed: {
     flag: 'missed',
     group: 'replicas',
     type: count('heartbeats', 2, 100),
     default: 2,
-    sentence:
+    description:
       'Number of missed heartbeats that start an election. The election timeout is --keepalive times this number.',
   },
   consistency: {
@@ -190,7 +190,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: choice('committed', 'relaxed'),
     default: 'committed',
-    sentence:
+    description:
       'When to respond to a change: committed waits until a majority has it on disk, and relaxed responds earlier, so acknowledged changes can be lost.',
   },
   allowFaults: {
@@ -198,14 +198,14 @@ export const REPLICA_OPTIONS: Options<
     group: 'replicas',
     type: SWITCH,
     default: false,
-    sentence: 'Allow fault injection with skep ctl fault. For testing only.',
+    description: 'Allow fault injection with skep ctl fault. For testing only.',
   },
   dataDir: {
     flag: 'data-dir',
     group: 'storage',
     type: FOLDER,
     default: './skep-data',
-    sentence:
+    description:
       'Directory for the Raft log, snapshots and network key. Created if missing. Only one process may use it.',
   },
   networkKeyFile: {
@@ -214,7 +214,7 @@ export const REPLICA_OPTIONS: Options<
     type: OPTIONAL_FILE,
     default: null,
     defaultText: 'network.key in the data directory, created with mode 0600',
-    sentence:
+    description:
       'File with the secret that all replicas share, from which the control API token is derived. Required with --initial-members, --join or --peers-file.',
   },
   fsync: {
@@ -222,7 +222,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'storage',
     type: choice('always', 'interval'),
     default: 'always',
-    sentence:
+    description:
       'When to flush the log to disk: always flushes before each response, and interval a few times per second, so a crash can lose changes.',
   },
   lingerMs: {
@@ -230,7 +230,7 @@ export const REPLICA_OPTIONS: Options<
     group: 'storage',
     type: milliseconds(0, 1000),
     default: 2,
-    sentence:
+    description:
       'Minimum time to collect changes into one log write. Grows up to fourfold when writes are slow.',
   },
   snapshotLogBytes: {
@@ -238,21 +238,21 @@ export const REPLICA_OPTIONS: Options<
     group: 'storage',
     type: bytes(MIB, 64 * GIB),
     default: 64 * MIB,
-    sentence: 'Log size at which a snapshot is taken and the log is compacted.',
+    description: 'Log size at which a snapshot is taken and the log is compacted.',
   },
   purgeOnStop: {
     flag: 'purge-on-stop',
     group: 'storage',
     type: SWITCH,
     default: false,
-    sentence: 'On a clean shutdown, leave the cluster and delete the log and snapshots.',
+    description: 'On a clean shutdown, leave the cluster and delete the log and snapshots.',
   },
   restoreFrom: {
     flag: 'restore-from',
     group: 'storage',
     type: OPTIONAL_FILE,
     default: null,
-    sentence:
+    description:
       'Backup file to bootstrap a new cluster from. Ignored, with a log message, if the cluster already exists.',
   },
   backupDir: {
@@ -260,28 +260,28 @@ export const REPLICA_OPTIONS: Options<
     group: 'storage',
     type: OPTIONAL_FOLDER,
     default: null,
-    sentence: 'Existing directory for periodic backups of the swarm table.',
+    description: 'Existing directory for periodic backups of the swarm table.',
   },
   backupIntervalMs: {
     flag: 'backup-interval',
     group: 'storage',
     type: milliseconds(10_000, 30 * DAY_MS),
     default: 600_000,
-    sentence: 'Time between backups to --backup-dir.',
+    description: 'Time between backups to --backup-dir.',
   },
   backupKeep: {
     flag: 'backup-keep',
     group: 'storage',
     type: count('files', 1, 10_000),
     default: 12,
-    sentence: "Number of this replica's backups to keep.",
+    description: "Number of this replica's backups to keep.",
   },
   backupMaxAgeMs: {
     flag: 'backup-max-age',
     group: 'storage',
     type: millisecondsOrNever(10_000, 3650 * DAY_MS),
     default: Number.POSITIVE_INFINITY,
-    sentence:
+    description:
       'Age at which backups are deleted, regardless of --backup-keep. The newest backup is always kept.',
   },
 }

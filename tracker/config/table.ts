@@ -41,7 +41,7 @@ export const TABLE: OptionTable<TrackerConfig> = {
   aliases: ALIASES.tracker,
   derive: (config, isDefault) =>
     isDefault('requestTimeoutMs') ? { ...config, requestTimeoutMs: defaultRequestTimeoutMs(config) } : config,
-  fault: configError,
+  validate: configError,
 }
 
 const defaultRequestTimeoutMs = ({ keepaliveMs, maxMissedKeepalives }: TrackerConfig): number =>

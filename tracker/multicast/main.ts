@@ -16,9 +16,9 @@ export async function multicastCommand(args: string[]): Promise<number> {
     TABLE,
   )
   await command.parseAsync(args, { from: 'user' })
-  const { config, print } = configOf(command, TABLE, inheritReplicaEnvironment(process.env))
-  if (print !== null) {
-    process.stdout.write(print)
+  const { config, configText } = configOf(command, TABLE, inheritReplicaEnvironment(process.env))
+  if (configText !== null) {
+    process.stdout.write(configText)
     return OK
   }
   process.title = 'skep multicast'

@@ -106,7 +106,7 @@ test('a request reaches the replica with the client address, and the response re
   assert.notEqual(from.port, 0)
   assert.equal(headers[0]!.clientPort, w.client.address().port)
   assert.deepEqual([...headers[0]!.addresses.subarray(12, 16)], [127, 0, 0, 1])
-  assert.ok(headers[0]!.toGroup)
+  assert.ok(headers[0]!.isToMulticast)
   const now = Number(process.hrtime.bigint()) / 1e6
   assert.ok(headers[0]!.arrivedMs <= now && headers[0]!.arrivedMs > now - 60_000)
   assert.deepEqual([w.counts.forwarded, w.counts.responses], [1, 1])

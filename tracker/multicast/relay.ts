@@ -8,7 +8,7 @@ import {
   DISCOVERY_QUERY_BYTES,
   HEAD_BYTES,
   kindOf,
-  NEIGHBOUR,
+  NEIGHBOR,
 } from '@skep/wire/tracker/discovery.ts'
 import { isMapped, mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import { CONNECT, CONNECT_BYTES, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
@@ -130,7 +130,7 @@ export class Relay {
     const length = inbox.lengths[i * 16 + 14]!
     const kind = kindOf(inbox.bytes, at, length)
     if (kind === DISCOVERY_QUERY) this.onQuery(side, i, length, arrivedMs)
-    else if (kind === NEIGHBOUR) {
+    else if (kind === NEIGHBOR) {
       if (presence.take(inbox.bytes.slice(at, at + length), arrivedMs)) this.parts.unknown(this)
     } else if (!looksLikeRequest(inbox, i)) counts.malformed++
     else {
@@ -182,7 +182,7 @@ export class Relay {
       const length = inbox.lengths[i * 16 + 14]!
       if (head === 0) counts.notOfReplica++
       else if (silent) heard()
-      if (head === 0 || !header.toGroup) continue
+      if (head === 0 || !header.isToMulticast) continue
       if (header.destinationPort === DISCOVERY_MARKER_PORT) this.sendDiscovery(inbox.bytes, at + head)
       else {
         this.reply(inbox.bytes, at + head, length - head)

@@ -57,7 +57,7 @@ export class Sidecar {
     this.log = log
     const path = networkKeyPath(config.dataDir, config.networkKeyFile)
     this.keys = new WatchedKeys({ path, keys: [], stamp: '' }, KEYS_MS)
-    this.keys.follow((keys) => {
+    this.keys.subscribe((keys) => {
       this.sealing = keys.map(sealingKey)
     })
     this.bridge = new Bridge({ replica: config.replica, clocks: this.clocks, counts: this.counts })
@@ -74,7 +74,7 @@ export class Sidecar {
     })
     this.speaking = setInterval(() => this.speak(), HEARTBEAT_MS)
     void this.lock.try()
-    void this.keys.look().then(() => this.replica.run())
+    void this.keys.checkNow().then(() => this.replica.run())
   }
 
   /** Starts the probe and metrics server. Rejects if its port is in use. */
@@ -108,8 +108,8 @@ export class Sidecar {
 
   /** Returns why multicast requests do not reach the replica, or '' if they do. */
   fault(): string {
-    if (this.keys.fault !== '')
-      return `${this.keys.fault}; set --data-dir to the replica's data directory, or --network-key-file to its key`
+    if (this.keys.error !== '')
+      return `${this.keys.error}; set --data-dir to the replica's data directory, or --network-key-file to its key`
     if (this.replica.facts === null) return this.replica.fault
     if (!this.lock.passed) return 'another sidecar on this machine already serves the replica'
     if (this.links.length === 0) {

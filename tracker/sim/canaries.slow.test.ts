@@ -33,13 +33,13 @@ const EXPECTED: Record<
     ['kill', 'isolate'],
   ],
   'snapshot-not-isolated': [/tables differ|is not in the reference model|is missing|counted/],
-  'votes-after-restart': [/after a response in term|stale|two leaders/, ['ambush']],
-  'forgets-votes': [/has two leaders/, ['twice']],
+  'votes-after-restart': [/after a response in term|stale|two leaders/, ['earlyVote']],
+  'forgets-votes': [/has two leaders/, ['doubleElection']],
   'skips-entries': [/counted \d+ seeders|is missing|is not in the reference model/],
   'sends-no-snapshots': [/no progress/, ['isolate', 'members']],
   // 'no progress' occurs if the leader never resends entries that it considers replicated.
   'admits-copies': [/older copy of its disk|copy of m\d|runs from a copied disk|no progress/, ['rollBack']],
-  'records-copy-address': [/at the address of a copy/, ['double'], { members: 5, from: 41 }],
+  'records-copy-address': [/at the address of a copy/, ['duplicate'], { members: 5, from: 41 }],
   'rejects-members': [/was notified of its removal but is still a member/],
   'skips-event-commit': [/lost update/],
 }

@@ -351,7 +351,7 @@ export class Cluster {
     const gone =
       error instanceof BootstrapError ? /^member (\d+) .* was removed by/.exec(error.message) : null
     if (gone !== null && this.checkers.wasRemoved(Number(gone[1]))) {
-      this.trace.note(node.number, 'gone')
+      this.trace.note(node.number, 'removed')
       this.down(node, 'process')
       node.lost = true
       return
@@ -376,7 +376,7 @@ export class Cluster {
   finish(number: number): void {
     const { member } = this.node(number)
     if (member === null) return
-    this.trace.note(number, 'stops')
+    this.trace.note(number, 'stopping')
     this.node(number).stopping = true
     member.finish()
     this.hasPendingWork = true
@@ -429,14 +429,14 @@ export class Cluster {
   pause(number: number): void {
     const { clock, member } = this.node(number)
     if (member === null || clock.standing) return
-    this.trace.note(number, 'stand')
+    this.trace.note(number, 'pause')
     clock.stop()
   }
 
   resume(number: number): void {
     const node = this.node(number)
     if (!node.clock.standing) return
-    this.trace.note(number, 'goOn')
+    this.trace.note(number, 'resume')
     node.clock.goOn()
     this.hasPendingWork = true
     for (const run of node.waiting.splice(0)) run()
@@ -457,7 +457,7 @@ export class Cluster {
 
   jumpClock(number: number, ms: number): void {
     this.node(number).clock.jump(ms)
-    this.trace.note(number, 'jump', ms)
+    this.trace.note(number, 'jumpClock', ms)
   }
 
   cut(from: number, to: number): void {
@@ -467,12 +467,12 @@ export class Cluster {
 
   restoreLink(from: number, to: number): void {
     this.connections.network.mend(from, to)
-    this.trace.note(from, 'mend', to)
+    this.trace.note(from, 'restoreLink', to)
   }
 
   stallLink(from: number, to: number, ms: number): void {
     this.connections.network.clog(from, to, ms)
-    this.trace.note(from, 'clog', to, ms)
+    this.trace.note(from, 'stallLink', to, ms)
   }
 
   /** Clears all faults, stops all copies and restarts the stopped nodes. */

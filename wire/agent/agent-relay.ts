@@ -29,8 +29,8 @@ export const SESSION_PROLOGUE = 'skep relay talk v1'
 /** CPace channel identifier, also used to derive the session keys. */
 export const PAIRING_CHANNEL = 'skep relay pair v1'
 
-export const FRAME = { open: 1, data: 2, end: 3, plate: 4, beat: 5 } as const
-export const TO = { key: 1, plate: 2 } as const
+export const FRAME = { open: 1, data: 2, end: 3, nameplate: 4, heartbeat: 5 } as const
+export const TARGET = { key: 1, nameplate: 2 } as const
 /** Length of the nameplate. It reveals 10 of the code's 40 bits to the cluster. */
 export const NAMEPLATE_LENGTH = 2
 /** Maximum message size on either connection: a record of wire/crypto/secure-channel.ts plus its frame header, with a margin. */
@@ -41,7 +41,7 @@ export const RELAY_HEARTBEAT_MS = 10_000
 /** Close codes for a client's connection, in addition to `CLOSE` in control-socket.ts. */
 export const RELAY_CLOSE = {
   /** No such agent is connected to the cluster. */
-  nobody: 4404,
+  agentNotFound: 4404,
   /** The agent rejected the pairing code. The close reason says why (see pairing.ts). */
   code: 4403,
 } as const
@@ -81,14 +81,14 @@ export function decodeEnd(body: Uint8Array): { readonly code: number; readonly r
 }
 
 /** Encodes a public key for URLs, as 43 base64url characters. */
-export const keyText = (key: Uint8Array): string =>
+export const encodeKey = (key: Uint8Array): string =>
   btoa(String.fromCharCode(...key))
     .replaceAll('+', '-')
     .replaceAll('/', '_')
     .replace(/=+$/, '')
 
 /** Decodes the result of `keyText`. Returns null if the text is invalid. */
-export function readKey(text: string): Uint8Array<ArrayBuffer> | null {
+export function decodeKey(text: string): Uint8Array<ArrayBuffer> | null {
   if (!/^[\w-]{43}$/.test(text)) return null
   const bytes = atob(text.replaceAll('-', '+').replaceAll('_', '/'))
   return Uint8Array.from(bytes, (character) => character.charCodeAt(0))

@@ -50,7 +50,7 @@ export const subscription = v.object({
     auth: v.pipe(v.string(), v.regex(/^[\w-]{22}(==)?$/)),
   }),
 })
-export type PushSubscribed = v.InferOutput<typeof subscription>
+export type PushSubscriptionJson = v.InferOutput<typeof subscription>
 export const torrentVersion = v.picklist(['v1', 'v2', 'hybrid'])
 
 /**

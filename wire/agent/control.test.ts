@@ -31,7 +31,7 @@ test('settings can be changed individually', () => {
   assert.ok(read({ id: 1, command: 'settings', up: 100_000 }).ok)
 })
 
-for (const [what, command, id, reason] of [
+for (const [title, command, id, reason] of [
   ['a value that is not an object', 7, null, /Object/],
   ['an unknown command', { id: 3, command: 'format-disk' }, 3, /^command: /],
   ['an unknown field', { id: 3, command: 'pause', torrents: [HASH], hard: true }, 3, /^hard: /],
@@ -50,7 +50,7 @@ for (const [what, command, id, reason] of [
   ],
   ['an id that is a string', { id: '3', command: 'list' }, null, /^id: /],
 ] as const)
-  test(`rejects a command: ${what}`, () => {
+  test(`rejects a command: ${title}`, () => {
     const result = read(command)
     assert.ok(!result.ok)
     assert.equal(result.id, id)

@@ -38,10 +38,10 @@ export type DetailsPart = v.InferOutput<typeof part>
 const parts = v.pipe(v.array(part), v.minLength(1), v.maxLength(5))
 
 /** Data saver mode: updates every five seconds, and no piece map unless it is requested. */
-const sparing = v.optional(v.boolean(), false)
+const dataSaver = v.optional(v.boolean(), false)
 
 /** Include the tracker URLs, web seeds and comments that can contain a passkey. */
-const tickets = v.optional(v.boolean(), false)
+const passkeys = v.optional(v.boolean(), false)
 
 /** Lets the agent overwrite existing files that differ from the torrent, instead of using another name. */
 const overwrite = v.optional(v.boolean(), false)
@@ -136,10 +136,10 @@ export const Command = v.variant('command', [
     /** Replaces the agent's default trackers. */
     trackers: v.optional(v.pipe(v.array(text), v.maxLength(100))),
     pieceLengthBytes: v.optional(amount),
-    tickets,
+    passkeys,
   }),
   /** Result: `Exported`. */
-  v.strictObject({ ...commonFields, command: v.literal('export'), torrent: infoHash, tickets }),
+  v.strictObject({ ...commonFields, command: v.literal('export'), torrent: infoHash, passkeys }),
   /**
    * Its files to another folder of the agent's machine; answered when they are there. Result: `KeptFiles`.
    */
@@ -172,7 +172,7 @@ export const Command = v.variant('command', [
   /** Result: `Details`, with all rows. */
   v.strictObject({ ...commonFields, command: v.literal('show'), torrent: infoHash, parts }),
   /** Subscribes to a `State` followed by `Patch` messages. Sending it again yields a new `State`. */
-  v.strictObject({ ...commonFields, command: v.literal('subscribe'), sparing }),
+  v.strictObject({ ...commonFields, command: v.literal('subscribe'), dataSaver }),
   v.strictObject({ ...commonFields, command: v.literal('unsubscribe') }),
   /** Subscribes to one torrent's `Details`, replacing the previous watch. Null stops watching. */
   v.strictObject({
@@ -180,7 +180,7 @@ export const Command = v.variant('command', [
     command: v.literal('watch'),
     torrent: v.nullable(infoHash),
     parts: v.optional(parts),
-    sparing,
+    dataSaver,
   }),
   /** Returns a URL for streaming a file, even while it downloads. Result: `Media`. */
   v.strictObject({ ...commonFields, command: v.literal('media'), torrent: infoHash, file: amount }),
@@ -369,7 +369,7 @@ export type PeerRow = {
    * Why the peer is unchoked, or null if it is not. `pinned` and `boosted`: by the user. `merit`: it is among
    * the fastest. `turn`: optimistic unchoke. `room`: there are enough slots for all.
    */
-  readonly servedFor: 'pinned' | 'boosted' | 'merit' | 'turn' | 'room' | null
+  readonly unchokeReason: 'pinned' | 'boosted' | 'rate' | 'optimistic' | 'free-slot' | null
   /** The priority, which applies to all peers at its address. */
   readonly priority: PeerPriority
   /** The peer's own limits in bytes per second, or null for none. */
@@ -384,7 +384,7 @@ export type TrackerRow = {
   /** The error of the last announce, or null if it succeeded. */
   readonly problem: string | null
   /** The `ADDRESS:PORT` behind the URL that last responded, or null if none has. */
-  readonly answeredBy: string | null
+  readonly lastEndpoint: string | null
   readonly seeders: number | null
   readonly leechers: number | null
   /** Time of the next announce in Unix milliseconds, or null if none is scheduled. */
@@ -408,7 +408,7 @@ export type PieceMap = {
   /** Bitfield of the complete pieces in base64, high bit first as in BEP 3. */
   readonly have: string
   /** Indices of the partial pieces. */
-  readonly begun: readonly number[]
+  readonly partial: readonly number[]
   /**
    * Availability in base64: one byte per piece with the number of connected peers that have it, capped at
    * 255. Null if unknown.
@@ -428,11 +428,11 @@ export type PieceMap = {
 export type LogRow = {
   /** Unix time in milliseconds. */
   readonly at: number
-  readonly what:
-    | ('started' | 'paused' | 'learnt' | 'complete' | 'failed' | 'moved' | 'conflict')
-    | ('disk' | 'ready' | 'wrong' | 'banned' | 'answers' | 'silent' | 'source')
+  readonly kind:
+    | ('started' | 'paused' | 'metadata' | 'complete' | 'failed' | 'moved' | 'conflict')
+    | ('disk-error' | 'disk-ready' | 'hash-failed' | 'banned' | 'tracker-working' | 'tracker-error' | 'source')
   /** Details, which may include untrusted text, or empty. */
-  readonly about: string
+  readonly detail: string
 }
 
 /** A torrent's details. Parts that were not requested or have not changed are omitted. */
@@ -464,9 +464,9 @@ type SharedTorrent = {
   readonly magnet: string
   readonly torrent: string
   /** The number of announce URLs that were left out or lost their passkey. It is 0 if `tickets` was set. */
-  readonly ticketsLeftOut: number
+  readonly omittedTrackersCount: number
   /** The other top-level fields of the .torrent file that were left out, such as `url-list` and `comment`. */
-  readonly fieldsLeftOut: readonly string[]
+  readonly omittedFields: readonly string[]
 }
 /** `torrent` is the path of the .torrent file on the agent's machine. */
 export type Published = SharedTorrent & { readonly infoHash: string }
@@ -494,7 +494,7 @@ export type DeviceRow = {
   readonly seenAt: number
   readonly connected: boolean
   /** True for the device that sent the command. */
-  readonly own: boolean
+  readonly current: boolean
 }
 export type Devices = { readonly devices: readonly DeviceRow[] }
 /** Names of the revoked devices. */

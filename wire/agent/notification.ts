@@ -4,7 +4,7 @@
 import type { TorrentRow } from './control.ts'
 
 /** The JSON payload of a push message. `from` names the sender, if it has a name. */
-export type Notice = { readonly from?: string } & (
+export type AgentNotification = { readonly from?: string } & (
   | { readonly kind: 'test' }
   | { readonly kind: 'done'; readonly infoHash: string; readonly name: string }
   | { readonly kind: 'failed'; readonly infoHash: string; readonly name: string; readonly problem: string }
@@ -17,7 +17,7 @@ const MAX_TEXT_LENGTH = 200
  * Returns the notification for a torrent's change, or null if none is due. `before` is undefined for a new
  * torrent.
  */
-export function noticeOf(before: TorrentRow | undefined, after: TorrentRow): Notice | null {
+export function notificationFor(before: TorrentRow | undefined, after: TorrentRow): AgentNotification | null {
   const { infoHash, completedAt, downloadedBytes, problem } = after
   const name = (after.name || infoHash).slice(0, MAX_TEXT_LENGTH)
   if (completedAt !== null && (before?.completedAt ?? null) === null && downloadedBytes > 0)

@@ -46,10 +46,10 @@ export function readPairingCode(text: string): string | null {
 export const formatPairingCode = (code: string): string => `${code.slice(0, 4)}-${code.slice(4)}`
 
 /** Returns the pairing URL for an origin such as `http://192.0.2.1:5550`. */
-export const pairingAddress = (origin: string, code: string): string => `${origin}/#pair=${code}`
+export const pairingUrl = (origin: string, code: string): string => `${origin}/#pair=${code}`
 
 /** Returns the pairing URL through a relay. `key` is the agent's public key (agent-relay.ts). */
-export const relayedAddress = (origin: string, code: string, key: string): string =>
+export const relayedPairingUrl = (origin: string, code: string, key: string): string =>
   `${origin}${AGENTS_PATH}#pair=${code}.${key}`
 
 /** Parses a pairing request. Returns null if it is invalid, and never throws. */
@@ -65,6 +65,6 @@ export function readPairingRequest(text: string): PairingRequest | null {
   if (typeof code !== 'string' || typeof name !== 'string') return null
   if (token !== null && (typeof token !== 'string' || !TOKEN.test(token))) return null
   // Strip control characters, because the name is displayed in terminals and the web UI.
-  const plain = name.replaceAll(/\p{C}|\p{Zl}|\p{Zp}/gu, '').trim()
-  return { code, token, name: [...plain].slice(0, MAX_NAME_LENGTH).join('').trim() }
+  const printable = name.replaceAll(/\p{C}|\p{Zl}|\p{Zp}/gu, '').trim()
+  return { code, token, name: [...printable].slice(0, MAX_NAME_LENGTH).join('').trim() }
 }

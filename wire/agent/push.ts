@@ -9,7 +9,7 @@ const HTTPS_PORT = 443
  * Creates the address check. `services` are URLs of push services that may be on private networks. The check
  * returns null if the address is allowed, otherwise the reason.
  */
-export function pushRefusal(
+export function pushAddressPolicy(
   services: readonly string[],
 ): (address: string, host: string, port: number) => string | null {
   const configured = new Set(

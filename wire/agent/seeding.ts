@@ -21,5 +21,5 @@ export const isOnlySeed = ({
   state === 'seeding' && seeders !== null && seeders <= 1 && (leechers ?? 0) > 0
 
 /** Returns the upload limit in bytes per second that slow seeding imposes, or null if it does not apply. */
-export const slowLimit = (rule: Settings['slowSeeding'], row: TorrentRow): number | null =>
+export const slowSeedingLimit = (rule: Settings['slowSeeding'], row: TorrentRow): number | null =>
   rule !== null && row.state === 'seeding' && ratioOf(row) >= rule.ratio && !isOnlySeed(row) ? rule.up : null

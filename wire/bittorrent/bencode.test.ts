@@ -44,9 +44,9 @@ test('values survive an encode and decode round trip', () => {
 
 test('interoperates with an independent implementation in both directions', () => {
   const sent = { interval: 1800, peers: bytes('\x7f\x00\x00\x01\x1a\xe1'), files: { a: [1, 2, 'three'] } }
-  const theirs = oracle.decode(encode(sent)) as { interval: number; peers: Uint8Array }
-  assert.equal(theirs.interval, 1800)
-  assert.deepEqual([...theirs.peers], [127, 0, 0, 1, 26, 225])
+  const reference = oracle.decode(encode(sent)) as { interval: number; peers: Uint8Array }
+  assert.equal(reference.interval, 1800)
+  assert.deepEqual([...reference.peers], [127, 0, 0, 1, 26, 225])
   const decoded = decode(Uint8Array.from(oracle.encode(sent)))
   assert(decoded.ok)
   assert.deepEqual(encode(decoded.value as Encodable), encode(sent))

@@ -212,7 +212,7 @@ class Reader {
     return digits
   }
 
-  private expected(what: string): Malformed {
+  private expected(expectation: string): Malformed {
     const byte = this.bytes[this.at]
     const found =
       byte === undefined
@@ -220,7 +220,7 @@ class Reader {
         : byte >= 0x20 && byte < 0x7f
           ? quote(String.fromCharCode(byte))
           : `the byte 0x${byte.toString(16).padStart(2, '0')}`
-    return new Malformed(`expected ${what}, found ${found}`, this.at)
+    return new Malformed(`expected ${expectation}, found ${found}`, this.at)
   }
 }
 

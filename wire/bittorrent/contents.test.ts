@@ -11,7 +11,7 @@ import { readMetainfo } from './metainfo.ts'
 const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
 const PIECE = 16_384
 
-function good(info: Uint8Array): Contents {
+function parseValid(info: Uint8Array): Contents {
   const read = readContents(info, hash)
   assert(read.ok, JSON.stringify(read))
   return read.contents
@@ -36,7 +36,7 @@ for (const [name, wanted] of Object.entries(EXPECTED))
       hash,
     )
     assert(read.ok)
-    const contents = good(read.metainfo.infoBytes)
+    const contents = parseValid(read.metainfo.infoBytes)
     assert.deepEqual(
       contents.files.map(
         ({ path, padding, offsetBytes, lengthBytes }) =>
@@ -57,7 +57,7 @@ test('maps an offset to its file despite empty files and alignment gaps', () => 
     '': { length, ...(length > 0 && { 'pieces root': hash('sha256', new Uint8Array()) }) },
   })
   const tree = { a: file(0), b: file(5), c: file(0), d: file(0), e: file(PIECE + 1), f: file(0) }
-  const contents = good(encode({ name: 'n', 'piece length': PIECE, 'meta version': 2, 'file tree': tree }))
+  const contents = parseValid(encode({ name: 'n', 'piece length': PIECE, 'meta version': 2, 'file tree': tree }))
   const at = (offsetBytes: number) => contents.files[fileAt(contents, offsetBytes)]!.path[0]
   assert.deepEqual([0, 4, 5, PIECE - 1, PIECE, 2 * PIECE, 3 * PIECE - 1].map(at), [
     'b',
@@ -76,7 +76,7 @@ test('a single-file torrent is not a folder in any version', () => {
   const tree = { a: { '': { length: 5, 'pieces root': new Uint8Array(32) } } }
   const second = { name: 'a', 'piece length': PIECE, 'meta version': 2, 'file tree': tree }
   for (const info of [one, second, { ...one, ...second }]) {
-    const { folder, files } = good(encode(info))
+    const { folder, files } = parseValid(encode(info))
     assert.equal(folder, false)
     assert.deepEqual(
       files.map(({ path }) => path),
@@ -135,19 +135,19 @@ for (const [name, info, reason] of invalidInputs)
 
 test('names are returned as the torrent spells them, without empty path components', () => {
   for (const name of ['.', '..', 'AC/DC', '/etc', 'a/../../x', 'a\\b', 'a\0b']) {
-    const v1 = good(listed(['', name, '', 'f'], { name }))
+    const v1 = parseValid(listed(['', name, '', 'f'], { name }))
     assert.deepEqual([v1.name, v1.files[0]!.path], [name, [name, 'f']])
     const tree = { [name]: { f: { '': { length: 0 } } } }
-    const v2 = good(encode({ name, 'piece length': PIECE, 'meta version': 2, 'file tree': tree }))
+    const v2 = parseValid(encode({ name, 'piece length': PIECE, 'meta version': 2, 'file tree': tree }))
     assert.deepEqual(v2.files[0]!.path, [name, 'f'])
   }
-  assert.deepEqual(good(listed(['', ''])).files[0]!.path, ['_'])
-  const nameless = good(listed(['a'], { name: '' }))
+  assert.deepEqual(parseValid(listed(['', ''])).files[0]!.path, ['_'])
+  const nameless = parseValid(listed(['a'], { name: '' }))
   assert.equal(nameless.name, nameless.infoHashV1!.toHex())
 })
 
 test('a hybrid torrent with an unusable v2 half is read as v1', () => {
-  assert.notEqual(good(both('a', 5, 5)).infoHashV2, null)
+  assert.notEqual(parseValid(both('a', 5, 5)).infoHashV2, null)
   for (const info of [
     both('b', 5, 5),
     both('a', 5, 6),
@@ -155,7 +155,7 @@ test('a hybrid torrent with an unusable v2 half is read as v1', () => {
     listed(['a'], { 'meta version': 2 }),
     listed(['a'], { 'meta version': 3 }),
   ]) {
-    const { infoHashV1, infoHashV2, files } = good(info)
+    const { infoHashV1, infoHashV2, files } = parseValid(info)
     assert.deepEqual([infoHashV1, infoHashV2, files.at(-1)!.piecesRoot], [hash('sha1', info), null, null])
   }
 })
@@ -163,10 +163,10 @@ test('a hybrid torrent with an unusable v2 half is read as v1', () => {
 test('irregular fields that another client accepts do not reject the torrent', () => {
   const file = { length: 5, path: ['a'] }
   const paths = (more: Record<string, Encodable>) =>
-    good(listed(['a'], more)).files.map(({ path }) => path[0])
+    parseValid(listed(['a'], more)).files.map(({ path }) => path[0])
   assert.deepEqual(paths({ files: [{ attr: 'l', path: ['link'] }, file] }), ['link', 'a'])
   assert.deepEqual(paths({ files: [{ ...file, 'path.utf-8': 'b' }] }), ['a'])
   assert.deepEqual(paths({ files: '', length: 5 }), ['n'])
   for (const version of [0, '2']) assert.deepEqual(paths({ 'meta version': version }), ['a'])
-  assert.equal(good(listed(['a'], { pieces: new Uint8Array(24) })).pieceHashes!.length, 20)
+  assert.equal(parseValid(listed(['a'], { pieces: new Uint8Array(24) })).pieceHashes!.length, 20)
 })

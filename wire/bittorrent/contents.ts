@@ -9,8 +9,8 @@ import {
   invalid,
   isDictionary,
   isList,
-  type Names,
-  namesIn,
+  type NameDecoder,
+  nameDecoderFor,
 } from './file-names.ts'
 
 /**
@@ -115,14 +115,14 @@ export function pieceBytes(contents: Contents, piece: number): number {
   const { pieceLengthBytes, lengthBytes, files } = contents
   const from = piece * pieceLengthBytes
   if (contents.infoHashV1 !== null) return Math.min(pieceLengthBytes, lengthBytes - from)
-  const { offsetBytes, lengthBytes: of } = files[fileAt(contents, from)]!
-  return Math.min(pieceLengthBytes, offsetBytes + of - from)
+  const { offsetBytes, lengthBytes: fileLength } = files[fileAt(contents, from)]!
+  return Math.min(pieceLengthBytes, offsetBytes + fileLength - from)
 }
 
 /** Returns the file count and total size, excluding padding files. */
 export function sizeOf({ files }: Contents): { readonly filesCount: number; readonly sizeBytes: number } {
-  const real = files.filter(({ padding }) => !padding)
-  return { filesCount: real.length, sizeBytes: real.reduce((sum, file) => sum + file.lengthBytes, 0) }
+  const dataFiles = files.filter(({ padding }) => !padding)
+  return { filesCount: dataFiles.length, sizeBytes: dataFiles.reduce((sum, file) => sum + file.lengthBytes, 0) }
 }
 
 /**
@@ -147,7 +147,7 @@ export function fileAt({ files }: Contents, offsetBytes: number): number {
  */
 export function contentsOf(info: Dictionary, raw: Uint8Array, hash: Hash, encoding = ''): Contents {
   const version = info.get('meta version')
-  const names = namesIn(encoding)
+  const names = nameDecoderFor(encoding)
   const hasV1 = info.has('pieces') && (info.has('files') || info.has('length'))
   if ((typeof version !== 'number' && typeof version !== 'bigint') || version < 2)
     return parseInfo(info, raw, hash, names, 'v1')
@@ -166,7 +166,7 @@ function parseInfo(
   info: Dictionary,
   raw: Uint8Array,
   hash: Hash,
-  names: Names,
+  names: NameDecoder,
   format: 'v1' | 'v2' | 'hybrid',
 ): Contents {
   const pieceLengthBytes = info.get('piece length')
@@ -174,9 +174,9 @@ function parseInfo(
     throw invalid('info.piece length', pieceLengthBytes, `1 to ${MAX_PIECE_BYTES} bytes`)
   const infoHashV1 = format === 'v2' ? null : hash('sha1', raw)
   const infoHashV2 = format === 'v1' ? null : hash('sha256', raw)
-  const name = names.ofTorrent(info) ?? (infoHashV1 ?? infoHashV2!).toHex()
-  const v2Files = format === 'v1' ? null : filesOfTree(info, pieceLengthBytes, names.ofKey)
-  const v1Files = format === 'v2' ? null : filesOfList(info, name, names.ofPath)
+  const name = names.torrentName(info) ?? (infoHashV1 ?? infoHashV2!).toHex()
+  const v2Files = format === 'v1' ? null : filesOfTree(info, pieceLengthBytes, names.treeKey)
+  const v1Files = format === 'v2' ? null : filesOfList(info, name, names.filePath)
   const files =
     v1Files === null
       ? v2Files!
@@ -225,7 +225,7 @@ function hashesOf(info: Dictionary, piecesCount: number): Uint8Array {
 }
 
 /** Returns the v1 files: a single file or a list. Pieces span all of them, including padding. */
-function filesOfList(info: Dictionary, name: string, pathOf: Names['ofPath']): ContentFile[] {
+function filesOfList(info: Dictionary, name: string, pathOf: NameDecoder['filePath']): ContentFile[] {
   const list = info.get('files')
   if (!isList(list)) {
     if (list === undefined || info.has('length')) return [fileOf(info, 'info', [name], 0, null)]

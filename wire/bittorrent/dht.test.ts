@@ -22,7 +22,7 @@ function bare(message: Uint8Array): string {
 
 test('encodes queries exactly as in BEP 5', () => {
   const t = bytes('aa')
-  const query = (question: Parameters<typeof encodeQuery>[2]) => bare(encodeQuery(t, ID, question, false))
+  const query = (query: Parameters<typeof encodeQuery>[2]) => bare(encodeQuery(t, ID, query, false))
   assert.equal(query({ method: 'ping' }), 'd1:ad2:id20:abcdefghij0123456789e1:q4:ping1:t2:aa1:y1:qe')
   assert.equal(
     query({ method: 'find_node', target: TARGET, want: null }),
@@ -53,14 +53,14 @@ test('decodes responses with peers of both families, nodes and our external addr
       y: 'r',
     }),
   )
-  assert.ok(message?.kind === 'answer')
-  assert.deepEqual(message.seenAs, HERE)
-  assert.deepEqual(message.answer.peers, [
+  assert.ok(message?.kind === 'response')
+  assert.deepEqual(message.externalEndpoint, HERE)
+  assert.deepEqual(message.response.peers, [
     { address: '97.120.106.101', port: 11893 },
     { address: '2001:db8::1', port: 5 },
   ])
   // The second node has port 0 and is dropped.
-  assert.deepEqual(message.answer.nodes4, [{ id: ID, address: '10.0.0.1', port: 6881 }])
+  assert.deepEqual(message.response.nodes4, [{ id: ID, address: '10.0.0.1', port: 6881 }])
 })
 
 test('decodes an invalid query to its error code, and a non-message to null', () => {
@@ -75,15 +75,15 @@ test('decodes an invalid query to its error code, and a non-message to null', ()
   assert.equal(code({ ...q, q: 'put', a: { id: ID, v: 'x' } }), 204)
   assert.equal(code({ y: 'q', q: 'ping', a: { id: ID } }), null)
   assert.equal(code(['q']), null)
-  const later = decodeDht(encode({ ...q, q: 'sample_infohashes', a: { id: ID, target: TARGET } }))
-  assert.ok(later?.kind === 'query' && later.question.method === 'find_node')
+  const unknownMethod = decodeDht(encode({ ...q, q: 'sample_infohashes', a: { id: ID, target: TARGET } }))
+  assert.ok(unknownMethod?.kind === 'query' && unknownMethod.query.method === 'find_node')
 })
 
 test('a response is filled with peers up to the datagram limit, in both families', () => {
   for (const address of ['10.1.2.3', '2001:db8:1:2:3:4:5:6']) {
     const nodes = Array.from({ length: 8 }, () => ({ id: ID, address, port: 6881 }))
     const peers = Array.from({ length: 500 }, (_, i) => ({ address, port: i + 1 }))
-    const answer = {
+    const response = {
       id: ID,
       nodes4: nodes.map((node) => ({ ...node, address: '10.1.2.3' })),
       token: ID,
@@ -91,7 +91,7 @@ test('a response is filled with peers up to the datagram limit, in both families
     }
     const sent = encodeDhtResponse(
       bytes('aaaa'),
-      { ...answer, nodes6: address.includes(':') ? nodes : [] },
+      { ...response, nodes6: address.includes(':') ? nodes : [] },
       HERE,
     )
     const each = address.includes(':') ? 21 : 8
@@ -100,6 +100,6 @@ test('a response is filled with peers up to the datagram limit, in both families
       `${sent.length} bytes`,
     )
     const read = decodeDht(sent)
-    assert.ok(read?.kind === 'answer' && read.answer.peers!.length >= 15)
+    assert.ok(read?.kind === 'response' && read.response.peers!.length >= 15)
   }
 })

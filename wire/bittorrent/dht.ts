@@ -59,14 +59,14 @@ export type DhtMessage =
       readonly transaction: Uint8Array
       readonly id: Uint8Array
       readonly readOnly: boolean
-      readonly question: DhtQuery
+      readonly query: DhtQuery
     }
   | {
-      readonly kind: 'answer'
+      readonly kind: 'response'
       readonly transaction: Uint8Array
-      readonly answer: DhtResponse
+      readonly response: DhtResponse
       /** Our address as the responder sees it. */
-      readonly seenAs: Endpoint | null
+      readonly externalEndpoint: Endpoint | null
     }
   | { readonly kind: 'error'; readonly transaction: Uint8Array; readonly code: number }
   /** An invalid query, which must get error 203 (protocol error) or 204 (method unknown). */
@@ -104,9 +104,9 @@ function readQuery(message: Dictionary, transaction: Uint8Array): DhtMessage {
   const values = message.get('a')
   const id = values instanceof Map ? bytesOf((values as Dictionary).get('id'), NODE_ID_BYTES) : null
   if (id === null) return { kind: 'refused', transaction, code: 203 }
-  const question = readQueryArguments(textOf(message.get('q')), values as Dictionary)
-  if (typeof question === 'number') return { kind: 'refused', transaction, code: question }
-  return { kind: 'query', transaction, id, readOnly: message.get('ro') === 1, question }
+  const query = readQueryArguments(textOf(message.get('q')), values as Dictionary)
+  if (typeof query === 'number') return { kind: 'refused', transaction, code: query }
+  return { kind: 'query', transaction, id, readOnly: message.get('ro') === 1, query }
 }
 
 /**
@@ -133,8 +133,8 @@ function readQueryArguments(method: string, values: Dictionary): DhtQuery | 203 
 
 function readWant(value: Bencode | undefined): Want {
   if (!Array.isArray(value)) return null
-  const words = value.map(textOf)
-  const want = { 4: words.includes('n4'), 6: words.includes('n6') }
+  const families = value.map(textOf)
+  const want = { 4: families.includes('n4'), 6: families.includes('n6') }
   return want[4] || want[6] ? want : null
 }
 
@@ -145,14 +145,14 @@ function readResponse(message: Dictionary, transaction: Uint8Array): DhtMessage 
   if (id === null) return null
   const token = values.get('token')
   const peers = values.get('values')
-  const answer = {
+  const response = {
     id,
     nodes4: readNodes(values.get('nodes'), 4),
     nodes6: readNodes(values.get('nodes6'), 6),
     peers: Array.isArray(peers) ? peers.map(readEndpoint).filter((peer) => peer !== null) : [],
     ...(token instanceof Uint8Array && token.length <= MAX_TOKEN_BYTES ? { token } : {}),
   }
-  return { kind: 'answer', transaction, answer, seenAs: readEndpoint(message.get('ip')) }
+  return { kind: 'response', transaction, response, externalEndpoint: readEndpoint(message.get('ip')) }
 }
 
 const ADDRESS_BYTES = { 4: 4, 6: 16 } as const
@@ -211,21 +211,21 @@ const VERSION = Uint8Array.of(0x53, 0x6b, 0, 3)
 export function encodeQuery(
   transaction: Uint8Array,
   id: Uint8Array,
-  question: DhtQuery,
+  query: DhtQuery,
   readOnly: boolean,
 ): Uint8Array {
   const a: { [key: string]: Encodable | undefined } = { id }
-  if (question.method === 'announce_peer') {
-    a.info_hash = question.target
-    a.port = question.port
-    a.token = question.token
-    if (question.port === 0) a.implied_port = 1
-  } else if (question.method !== 'ping') {
-    a[question.method === 'find_node' ? 'target' : 'info_hash'] = question.target
-    const { want } = question
+  if (query.method === 'announce_peer') {
+    a.info_hash = query.target
+    a.port = query.port
+    a.token = query.token
+    if (query.port === 0) a.implied_port = 1
+  } else if (query.method !== 'ping') {
+    a[query.method === 'find_node' ? 'target' : 'info_hash'] = query.target
+    const { want } = query
     if (want !== null) a.want = [...(want[4] ? ['n4'] : []), ...(want[6] ? ['n6'] : [])]
   }
-  return encode({ a, q: question.method, ...(readOnly ? { ro: 1 } : {}), t: transaction, v: VERSION, y: 'q' })
+  return encode({ a, q: query.method, ...(readOnly ? { ro: 1 } : {}), t: transaction, v: VERSION, y: 'q' })
 }
 
 /**
@@ -233,11 +233,11 @@ export function encodeQuery(
  */
 export function encodeDhtResponse(
   transaction: Uint8Array,
-  answer: DhtResponse,
+  response: DhtResponse,
   requester: Endpoint,
 ): Uint8Array {
-  const { id, nodes4, nodes6, token, peers = [] } = answer
-  const whole = (values: readonly Uint8Array[]): Uint8Array =>
+  const { id, nodes4, nodes6, token, peers = [] } = response
+  const encodeWith = (values: readonly Uint8Array[]): Uint8Array =>
     encode({
       ip: endpointBytes(requester),
       r: {
@@ -251,12 +251,12 @@ export function encodeDhtResponse(
       v: VERSION,
       y: 'r',
     })
-  const bare = whole([])
+  const bare = encodeWith([])
   if (peers.length === 0) return bare
   const first = endpointBytes(peers[0]!)
   const spaceLeft = MAX_DHT_DATAGRAM_BYTES - bare.length - '6:valuesle'.length
   const fit = Math.max(0, Math.floor(spaceLeft / (first.length + `${first.length}:`.length)))
-  return whole(peers.slice(0, fit).map(endpointBytes))
+  return encodeWith(peers.slice(0, fit).map(endpointBytes))
 }
 
 const REASONS = { 203: 'protocol error', 204: 'method unknown' } as const

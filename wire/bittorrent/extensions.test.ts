@@ -19,7 +19,7 @@ const HANDSHAKE: ExtendedHandshake = {
   pex: 2,
   client: 'Skep 0.3.0',
   name: 'Küche',
-  requestsMost: 1000,
+  maxRequests: 1000,
   port: 6881,
   yourAddress: '2001:db8::7',
   metadataBytes: 40_000,
@@ -30,7 +30,7 @@ test('an extended handshake round-trips and omits unset fields', () => {
   const body = encodeExtendedHandshake(HANDSHAKE)
   assert.equal(body[0], 0)
   assert.deepEqual(decodeExtendedHandshake(body.subarray(1)), HANDSHAKE)
-  const nothing = { ...HANDSHAKE, metadata: 0, pex: 0, client: '', name: '', requestsMost: 0, port: 0 }
+  const nothing = { ...HANDSHAKE, metadata: 0, pex: 0, client: '', name: '', maxRequests: 0, port: 0 }
   const minimal = { ...nothing, yourAddress: null, metadataBytes: 0, uploadOnly: false }
   assert.equal(Buffer.from(encodeExtendedHandshake(minimal)).toString('latin1'), '\0d1:mdee')
   assert.deepEqual(decodeExtendedHandshake(encode({})), minimal)

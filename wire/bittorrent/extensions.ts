@@ -29,7 +29,7 @@ export type ExtendedHandshake = {
   /** The user-assigned agent name (`skep_name`, specific to Skep), or empty. It is not authenticated. */
   readonly name: string
   /** The sender's request queue size (`reqq`), or 0 if absent. */
-  readonly requestsMost: number
+  readonly maxRequests: number
   /** The sender's listen port (`p`), or 0 if absent. */
   readonly port: number
   /** The receiver's address as the sender sees it (`yourip`), or null if absent. */
@@ -47,7 +47,7 @@ export function encodeExtendedHandshake(fields: ExtendedHandshake): Uint8Array {
     m: Object.fromEntries(Object.entries(known).filter(([, number]) => number !== undefined && number > 0)),
     v: fields.client || undefined,
     skep_name: fields.name || undefined,
-    reqq: fields.requestsMost || undefined,
+    reqq: fields.maxRequests || undefined,
     p: fields.port || undefined,
     yourip: fields.yourAddress === null ? undefined : (addressBytes(fields.yourAddress) ?? undefined),
     metadata_size: fields.metadataBytes || undefined,
@@ -64,20 +64,20 @@ export function decodeExtendedHandshake(body: Uint8Array): ExtendedHandshake | n
   const fields: ReadonlyMap<string, Bencode> = decoded.value
   const m = fields.get('m')
   const numbers: ReadonlyMap<string, Bencode> = m instanceof Map ? m : new Map()
-  const own = fields.get('yourip')
+  const yourIp = fields.get('yourip')
   return {
     metadata: intOrZero(numbers.get('ut_metadata'), 255),
     pex: intOrZero(numbers.get('ut_pex'), 255),
     client: displayText(fields.get('v'), MAX_CLIENT_BYTES),
     name: displayText(fields.get('skep_name'), MAX_AGENT_NAME_BYTES),
-    requestsMost: intOrZero(fields.get('reqq'), 2 ** 31),
+    maxRequests: intOrZero(fields.get('reqq'), 2 ** 31),
     port: intOrZero(fields.get('p'), 65535),
     yourAddress:
-      own instanceof Uint8Array
-        ? own.length === 4
-          ? formatIPv4(own)
-          : own.length === 16
-            ? formatIPv6(own)
+      yourIp instanceof Uint8Array
+        ? yourIp.length === 4
+          ? formatIPv4(yourIp)
+          : yourIp.length === 16
+            ? formatIPv6(yourIp)
             : null
         : null,
     metadataBytes: intOrZero(fields.get('metadata_size'), MAX_METADATA_BYTES),
@@ -139,18 +139,18 @@ export type PexPeer = Peer & { readonly seeder: boolean }
 
 /** Encodes a PEX message with at most 50 added and 50 dropped peers per address family. */
 export function encodePex(number: number, added: readonly PexPeer[], dropped: readonly Peer[]): Uint8Array {
-  const of = (peers: readonly PexPeer[], family: 4 | 6): readonly PexPeer[] =>
+  const peersOfFamily = (peers: readonly PexPeer[], family: 4 | 6): readonly PexPeer[] =>
     peers.filter(({ address }) => address.includes(':') === (family === 6)).slice(0, MAX_PEX_PEERS)
   const flags = (peers: readonly PexPeer[]): Uint8Array =>
     Uint8Array.from(peers, ({ seeder }) => (seeder ? 0x02 : 0))
-  const gone = dropped.map((peer) => ({ ...peer, seeder: false }))
+  const droppedPeers = dropped.map((peer) => ({ ...peer, seeder: false }))
   return withNumber(number, {
-    added: encodePeers(of(added, 4), 4),
-    'added.f': flags(of(added, 4)),
-    added6: encodePeers(of(added, 6), 6),
-    'added6.f': flags(of(added, 6)),
-    dropped: encodePeers(of(gone, 4), 4),
-    dropped6: encodePeers(of(gone, 6), 6),
+    added: encodePeers(peersOfFamily(added, 4), 4),
+    'added.f': flags(peersOfFamily(added, 4)),
+    added6: encodePeers(peersOfFamily(added, 6), 6),
+    'added6.f': flags(peersOfFamily(added, 6)),
+    dropped: encodePeers(peersOfFamily(droppedPeers, 4), 4),
+    dropped6: encodePeers(peersOfFamily(droppedPeers, 6), 6),
   })
 }
 

@@ -19,44 +19,44 @@ const UNNAMED_FILE = '_'
 const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 const lenient = new TextDecoder('utf-8', { ignoreBOM: true })
 
-export type Names = {
+export type NameDecoder = {
   /** `name` of an info dictionary; undefined if it is missing or empty. */
-  readonly ofTorrent: (info: Dictionary) => string | undefined
+  readonly torrentName: (info: Dictionary) => string | undefined
   /**
    * `path` of a v1 file, without empty components. `field` names the file in errors. Throws
    * `InvalidTorrentError`.
    */
-  readonly ofPath: (file: Dictionary, field: string) => readonly string[]
+  readonly filePath: (file: Dictionary, field: string) => readonly string[]
   /** Decodes a key of the v2 file tree. */
-  readonly ofKey: (key: string) => string
+  readonly treeKey: (key: string) => string
 }
 
 /**
  * Returns the name decoders. `encoding` applies to names that are not valid UTF-8. A `.utf-8` variant of a
  * field takes precedence.
  */
-export function namesIn(encoding: string): Names {
+export function nameDecoderFor(encoding: string): NameDecoder {
   let other: TextDecoder | null | undefined
   const textOf = (bytes: Uint8Array): string => {
-    const text = strictly(strict, bytes)
+    const text = decodeStrictly(strict, bytes)
     if (text !== undefined) return text
     other ??= decoderOf(encoding)
-    return (other === null ? undefined : strictly(other, bytes)) ?? lenient.decode(bytes)
+    return (other === null ? undefined : decodeStrictly(other, bytes)) ?? lenient.decode(bytes)
   }
   return {
-    ofTorrent(info) {
+    torrentName(info) {
       const name = [info.get('name.utf-8'), info.get('name')].find(isNonEmptyString)
       return name && textOf(name)
     },
-    ofPath(file, field) {
+    filePath(file, field) {
       const path = [file.get('path.utf-8'), file.get('path')].filter(isList).find(({ length }) => length > 0)
       if (path === undefined) throw invalid(`${field}.path`, file.get('path'), 'a non-empty list of strings')
-      const bad = path.findIndex((component) => !(component instanceof Uint8Array))
-      if (bad >= 0) throw invalid(`${field}.path[${bad}]`, path[bad], 'a string')
+      const invalidIndex = path.findIndex((component) => !(component instanceof Uint8Array))
+      if (invalidIndex >= 0) throw invalid(`${field}.path[${invalidIndex}]`, path[invalidIndex], 'a string')
       const components = path.filter(isNonEmptyString).map(textOf)
       return components.length > 0 ? components : [UNNAMED_FILE]
     },
-    ofKey: (key) =>
+    treeKey: (key) =>
       /[^\0-\x7f]/.test(key) ? textOf(Uint8Array.from(key, (byte) => byte.charCodeAt(0))) : key,
   }
 }
@@ -75,7 +75,7 @@ function describeValue(value: Bencode | undefined): string {
   return isDictionary(value) ? 'a dictionary' : String(value)
 }
 
-function strictly(decoder: TextDecoder, bytes: Uint8Array): string | undefined {
+function decodeStrictly(decoder: TextDecoder, bytes: Uint8Array): string | undefined {
   try {
     return decoder.decode(bytes)
   } catch {
@@ -97,4 +97,4 @@ export const encodingOf = (label: Bencode | undefined): string =>
 
 /** Decodes a UTF-8 string. Returns undefined if it is missing, empty or invalid. */
 export const utf8Of = (bytes: Bencode | undefined): string | undefined =>
-  bytes instanceof Uint8Array && bytes.length > 0 ? strictly(strict, bytes) : undefined
+  bytes instanceof Uint8Array && bytes.length > 0 ? decodeStrictly(strict, bytes) : undefined

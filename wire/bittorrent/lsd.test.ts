@@ -8,10 +8,10 @@ import { decodeLocalAnnounce, encodeLocalAnnounce, MAX_LSD_BYTES } from './lsd.t
 const HASH = '0123456789abcdef0123456789abcdef01234567'
 /** Decodes a message and summarizes it in one line. */
 const read = (...lines: string[]): string => {
-  const said = decodeLocalAnnounce(new TextEncoder().encode(lines.join('\r\n')))
-  if (said === null) return 'none'
-  const hashes = said.infoHashes.map((hash) => Buffer.from(hash).toString('hex'))
-  return [said.port, ...hashes, said.cookie].join(' ').trim()
+  const decoded = decodeLocalAnnounce(new TextEncoder().encode(lines.join('\r\n')))
+  if (decoded === null) return 'none'
+  const hashes = decoded.infoHashes.map((hash) => Buffer.from(hash).toString('hex'))
+  return [decoded.port, ...hashes, decoded.cookie].join(' ').trim()
 }
 const FIRST = 'BT-SEARCH * HTTP/1.1'
 
@@ -53,9 +53,9 @@ test('announces survive an encode and decode round trip', () => {
   const hashes = fc.uniqueArray(hash, { minLength: 1, maxLength: 20, selector: key })
   const cookie = fc.stringMatching(/^[!-~]{0,32}$/)
   fc.assert(
-    fc.property(fc.integer({ min: 1, max: 65535 }), hashes, cookie, (port, infoHashes, said) => {
-      const whole = { port, infoHashes, cookie: said }
-      assert.deepEqual(decodeLocalAnnounce(encodeLocalAnnounce('[ff15::efc0:988f]:6771', whole)), whole)
+    fc.property(fc.integer({ min: 1, max: 65535 }), hashes, cookie, (port, infoHashes, decoded) => {
+      const expected = { port, infoHashes, cookie: decoded }
+      assert.deepEqual(decodeLocalAnnounce(encodeLocalAnnounce('[ff15::efc0:988f]:6771', expected)), expected)
     }),
   )
 })

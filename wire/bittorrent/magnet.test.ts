@@ -8,7 +8,7 @@ import { type Magnet, magnetLink, readMagnet } from './magnet.ts'
 const V1 = 'c12fe1c06bba254a9dc9f519b335aa7c1367a88a'
 const V2 = `${V1}${'7'.repeat(24)}`
 
-function good(link: string): Magnet {
+function parseValid(link: string): Magnet {
   const read = readMagnet(link)
   assert(read.ok, JSON.stringify(read))
   return read.magnet
@@ -20,7 +20,7 @@ test('parses all supported parameters', () => {
     '&tr=udp%3A%2F%2Ft.example%3A6969%2Fannounce&tr=http://u.example/a+b?key=1%262&tr=udp%3A%2F%2Ft.example%3A6969%2Fannounce' +
     '&xs=https%3A%2F%2Fw.example%2Fa.torrent' +
     '&ws=https%3A%2F%2Fw.example%2F&x.pe=10.0.0.1:6881&x.pe=[2001:db8::1]:1&x.pe=seed.example:80&so=0,2,4-7'
-  const { infoHashV1, infoHashV2, ...fields } = good(link)
+  const { infoHashV1, infoHashV2, ...fields } = parseValid(link)
   assert.deepEqual([infoHashV1?.toHex(), infoHashV2?.toHex()], [V1, V2])
   assert.deepEqual(fields, {
     name: 'C++ notes é',
@@ -49,8 +49,8 @@ test('accepts uppercase, base32, numbered and escaped variants', () => {
     `magnet:?dn=a&amp;xt=urn:btih:${V1}&amp;tr=x`,
     `magnet:?xt=urn%3Abtih%3A${V1}&xt=urn:btih:${V1}`,
   ])
-    assert.equal(good(link).infoHashV1?.toHex(), V1, link)
-  assert.deepEqual(good(`magnet:?tr.1=a:1&tr.2=b:1&xt=urn:btmh:1220${V2}`).trackers, ['a:1', 'b:1'])
+    assert.equal(parseValid(link).infoHashV1?.toHex(), V1, link)
+  assert.deepEqual(parseValid(`magnet:?tr.1=a:1&tr.2=b:1&xt=urn:btmh:1220${V2}`).trackers, ['a:1', 'b:1'])
 })
 
 test('rejects a link that does not name exactly one torrent, with the reason', () => {
@@ -68,7 +68,7 @@ test('rejects a link that does not name exactly one torrent, with the reason', (
 })
 
 test('ignores invalid optional parameters', () => {
-  const { peers, files, sizeBytes, name } = good(
+  const { peers, files, sizeBytes, name } = parseValid(
     `magnet:?xt=urn:btih:${V1}&x.pe=a&x.pe=a:0&x.pe=a:65536&x.pe=[1:2]:3&x.pe=a/b:1&so=3-1,x&xl=-1&dn=%ff`,
   )
   assert.deepEqual([peers, files, sizeBytes, name], [[], null, null, '\ufffd'])
@@ -82,7 +82,7 @@ test('magnet links survive a format and parse round trip', () => {
     { maxLength: 4 },
   )
   const port = fc.integer({ min: 1, max: 65_535 })
-  const run = fc.tuple(fc.nat(999), fc.nat(999)).map(([a, b]) => [Math.min(a, b), Math.max(a, b)] as const)
+  const range = fc.tuple(fc.nat(999), fc.nat(999)).map(([a, b]) => [Math.min(a, b), Math.max(a, b)] as const)
   const magnet = fc
     .record({
       infoHashV1: bytes(20),
@@ -102,10 +102,10 @@ test('magnet links survive a format and parse round trip', () => {
       ),
       webSeeds: urls,
       exactSources: urls,
-      files: fc.option(fc.array(run, { minLength: 1, maxLength: 5 }), { nil: null }),
+      files: fc.option(fc.array(range, { minLength: 1, maxLength: 5 }), { nil: null }),
     })
     .filter(({ infoHashV1, infoHashV2 }) => infoHashV1 !== null || infoHashV2 !== null)
-  fc.assert(fc.property(magnet, (fields) => assert.deepEqual(good(magnetLink(fields)), { ...fields })))
+  fc.assert(fc.property(magnet, (fields) => assert.deepEqual(parseValid(magnetLink(fields)), { ...fields })))
 })
 
 test('a peer host name with URL metacharacters survives a round trip', () => {
@@ -116,6 +116,6 @@ test('a peer host name with URL metacharacters survives a round trip', () => {
     { address: 'a%51&b', port: 6881 },
     { address: 'tracker.example', port: 80 },
   ])
-  const again = readMagnet(magnetLink(read.magnet))
-  assert.deepEqual(again.ok && again.magnet.peers, read.magnet.peers)
+  const reparsed = readMagnet(magnetLink(read.magnet))
+  assert.deepEqual(reparsed.ok && reparsed.magnet.peers, read.magnet.peers)
 })

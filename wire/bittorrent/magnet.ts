@@ -111,7 +111,7 @@ function optionalFields(query: string): Omit<Magnet, 'infoHashV1' | 'infoHashV2'
     peers: peersOf(distinct('x.pe')),
     webSeeds: distinct('ws'),
     exactSources: distinct('xs'),
-    files: wanted === null ? null : runsOf(wanted),
+    files: wanted === null ? null : fileRangesOf(wanted),
   }
 }
 
@@ -148,21 +148,21 @@ const peersOf = (texts: readonly string[]): Magnet['peers'] => [
 ]
 
 function peerOf(text: string): { address: string; port: number } | null {
-  const [, inner, plain, digits] = /^(?:\[([0-9a-f:.]+)\]|([^\s:/[\]]+)):(\d{1,5})$/i.exec(text) ?? []
+  const [, inner, host, digits] = /^(?:\[([0-9a-f:.]+)\]|([^\s:/[\]]+)):(\d{1,5})$/i.exec(text) ?? []
   const port = Number(digits)
   if (digits === undefined || port === 0 || port > MAX_PORT) return null
   if (inner !== undefined && parseIPv6(inner) === null) return null
-  return { address: (inner ?? plain)!, port }
+  return { address: (inner ?? host)!, port }
 }
 
 /** Parses `so`, ignoring invalid entries. Returns null, meaning all files, if none is valid. */
-function runsOf(text: string): Magnet['files'] {
-  const runs = text
+function fileRangesOf(text: string): Magnet['files'] {
+  const ranges = text
     .split(',')
     .slice(0, MAX_ENTRIES)
-    .map((run) => /^(\d{1,9})(?:-(\d{1,9}))?$/.exec(run))
-    .filter((run) => run !== null)
+    .map((range) => /^(\d{1,9})(?:-(\d{1,9}))?$/.exec(range))
+    .filter((range) => range !== null)
     .map(([, first, last]) => [Number(first), Number(last ?? first)] as const)
     .filter(([first, last]) => first <= last)
-  return runs.length === 0 ? null : runs
+  return ranges.length === 0 ? null : ranges
 }

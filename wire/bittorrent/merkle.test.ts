@@ -16,7 +16,7 @@ import {
   leavesOf,
   merkleRoot,
   NODE_BYTES,
-  provenBy,
+  verifyProof,
   widthOf,
 } from './merkle.ts'
 import { readMetainfo } from './metainfo.ts'
@@ -56,11 +56,11 @@ test('roots and responses to all valid hash requests match the naive tree', () =
               Buffer.from(response.subarray(0, length * NODE_BYTES)),
               Buffer.concat(tree[baseLayer]!.slice(index, index + length)),
             )
-            const proven = provenBy(request, response, hash)
-            assert(proven !== null && tree[proven.layer]![proven.index]!.equals(proven.node))
-            if (proofLayers === height - baseLayer - 1) assert.equal(proven.layer, height)
+            const verified = verifyProof(request, response, hash)
+            assert(verified !== null && tree[verified.layer]![verified.index]!.equals(verified.node))
+            if (proofLayers === height - baseLayer - 1) assert.equal(verified.layer, height)
             response[response.length - 1]! ^= 1
-            assert(!tree[proven.layer]![proven.index]!.equals(provenBy(request, response, hash)!.node))
+            assert(!tree[verified.layer]![verified.index]!.equals(verifyProof(request, response, hash)!.node))
           }
   }
 })
@@ -78,10 +78,10 @@ test('a response built from the piece layer equals one built from the leaves', (
 })
 
 test('rejects invalid hash requests', () => {
-  const good = { piecesRoot: new Uint8Array(32), baseLayer: 0, index: 0, length: 4, proofLayers: 1 }
+  const valid = { piecesRoot: new Uint8Array(32), baseLayer: 0, index: 0, length: 4, proofLayers: 1 }
   const file = 8 * LEAF_BYTES
-  assert(isValidHashRequest(good, file))
-  for (const wrong of [
+  assert(isValidHashRequest(valid, file))
+  for (const invalid of [
     { baseLayer: 3 },
     { baseLayer: 2 ** 32 - 1 },
     { index: 2 },
@@ -95,9 +95,9 @@ test('rejects invalid hash requests', () => {
     { proofLayers: 3 },
     { proofLayers: 2 ** 32 - 1 },
   ])
-    assert(!isValidHashRequest({ ...good, ...wrong }, file), JSON.stringify(wrong))
-  assert(!isValidHashRequest(good, 5))
-  assert.equal(provenBy(good, new Uint8Array(5 * NODE_BYTES - 1), hash), null)
+    assert(!isValidHashRequest({ ...valid, ...invalid }, file), JSON.stringify(invalid))
+  assert(!isValidHashRequest(valid, 5))
+  assert.equal(verifyProof(valid, new Uint8Array(5 * NODE_BYTES - 1), hash), null)
 })
 
 test("libtorrent's piece layer hashes to its file's root", () => {

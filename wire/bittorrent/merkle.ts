@@ -42,10 +42,10 @@ function emptyRoot(height: number, hash: Hash): Uint8Array {
 }
 
 function hashPair(left: Uint8Array, right: Uint8Array, hash: Hash): Uint8Array {
-  const both = new Uint8Array(2 * NODE_BYTES)
-  both.set(left)
-  both.set(right, NODE_BYTES)
-  return hash('sha256', both)
+  const pair = new Uint8Array(2 * NODE_BYTES)
+  pair.set(left)
+  pair.set(right, NODE_BYTES)
+  return hash('sha256', pair)
 }
 
 /**
@@ -98,7 +98,7 @@ export const unclesOf = ({ length, proofLayers }: HashRequest): number =>
  * Computes the node that a response implies, with its position in the tree. `hashes` holds the base hashes
  * and then the proof, for a valid request. Returns null if their number is wrong.
  */
-export function provenBy(
+export function verifyProof(
   request: HashRequest,
   hashes: Uint8Array,
   hash: Hash,

@@ -12,7 +12,7 @@ import { type Metainfo, readMetainfo, swarmHashes } from './metainfo.ts'
 const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
 const hex = (bytes: Uint8Array | null) => (bytes === null ? null : Buffer.from(bytes).toString('hex'))
 
-function good(bytes: Uint8Array): Metainfo {
+function parseValid(bytes: Uint8Array): Metainfo {
   const read = readMetainfo(bytes, hash)
   assert(read.ok, JSON.stringify(read))
   return read.metainfo
@@ -27,8 +27,8 @@ const info = (more: Record<string, Encodable | undefined> = {}) => ({
   pieces: pieces(1),
   ...more,
 })
-const torrent = (more: Record<string, Encodable | undefined> = {}, beside: Record<string, Encodable> = {}) =>
-  encode({ info: info(more), ...beside })
+const torrent = (more: Record<string, Encodable | undefined> = {}, topLevel: Record<string, Encodable> = {}) =>
+  encode({ info: info(more), ...topLevel })
 
 /**
  * Infohashes that libtorrent 2.1.1 reports for torrents that it created from files of 20,000, 5 and 0 bytes.
@@ -45,7 +45,7 @@ const FIXTURES = [
 ] as const
 for (const [name, v1, v2, isPrivate] of FIXTURES)
   test(`libtorrent's ${name} torrent has the expected infohashes, size and trackers`, () => {
-    const read = good(readFileSync(new URL(`../testdata/metainfo/${name}.torrent`, import.meta.url)))
+    const read = parseValid(readFileSync(new URL(`../testdata/metainfo/${name}.torrent`, import.meta.url)))
     assert.deepEqual([hex(read.infoHashV1), hex(read.infoHashV2)], [v1, v2])
     const { name: is, sizeBytes, filesCount, pieceLengthBytes, private: closed, tiers } = read
     assert.deepEqual(
@@ -65,7 +65,7 @@ for (const [name, v1, v2, isPrivate] of FIXTURES)
 test('hashes the original bytes of the info dictionary, not a re-encoding', () => {
   // Unsorted keys, and an integer beyond the safe range.
   const raw = Buffer.from('d1:zi9007199254740993e4:name1:a12:piece lengthi16384e6:lengthi0e6:pieces0:e')
-  const { infoHashV1 } = good(Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('8:url-list0:e')]))
+  const { infoHashV1 } = parseValid(Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('8:url-list0:e')]))
   assert.equal(hex(infoHashV1), createHash('sha1').update(raw).digest('hex'))
 })
 
@@ -76,7 +76,7 @@ test('file count and size exclude padding for arbitrary file lists', () => {
       fc.array(file, { minLength: 1, maxLength: 20 }),
       fc.integer({ min: 24, max: 30 }),
       (all, power) => {
-        const real = all.filter(({ padding }) => !padding)
+        const dataFiles = all.filter(({ padding }) => !padding)
         const pieceLength = 2 ** power
         const total = all.reduce((sum, { length }) => sum + length, 0)
         const files = all.map(({ length, padding }) => ({
@@ -90,12 +90,12 @@ test('file count and size exclude padding for arbitrary file lists', () => {
           'piece length': pieceLength,
           pieces: pieces(Math.ceil(total / pieceLength)),
         })
-        if (real.length === 0) return assert(!readMetainfo(bytes, hash).ok)
-        const { filesCount, sizeBytes } = good(bytes)
-        assert.equal(filesCount, real.length)
+        if (dataFiles.length === 0) return assert(!readMetainfo(bytes, hash).ok)
+        const { filesCount, sizeBytes } = parseValid(bytes)
+        assert.equal(filesCount, dataFiles.length)
         assert.equal(
           sizeBytes,
-          real.reduce((sum, { length }) => sum + length, 0),
+          dataFiles.reduce((sum, { length }) => sum + length, 0),
         )
       },
     ),
@@ -104,7 +104,7 @@ test('file count and size exclude padding for arbitrary file lists', () => {
 })
 
 test('decodes names in the declared encoding and never guesses', () => {
-  const name = (more: Record<string, Encodable>, beside = {}) => good(torrent(more, beside)).name
+  const name = (more: Record<string, Encodable>, topLevel = {}) => parseValid(torrent(more, topLevel)).name
   const cyrillic = Uint8Array.of(0xcc, 0xe8, 0xf0)
   assert.equal(name({ name: cyrillic }, { encoding: 'windows-1251' }), 'Мир')
   assert.equal(name({ name: cyrillic, 'name.utf-8': 'Мир' }), 'Мир')
@@ -113,10 +113,10 @@ test('decodes names in the declared encoding and never guesses', () => {
 })
 
 test('treats any nonzero `private` as true, skips invalid tiers and falls back to `announce`', () => {
-  assert.equal(good(torrent({ private: 0 })).private, false)
-  assert.equal(good(torrent({ private: 1 })).private, true)
-  assert.equal(good(torrent({ private: 2 })).private, true)
-  const tiers = (beside: Record<string, Encodable>) => good(torrent({}, beside)).tiers
+  assert.equal(parseValid(torrent({ private: 0 })).private, false)
+  assert.equal(parseValid(torrent({ private: 1 })).private, true)
+  assert.equal(parseValid(torrent({ private: 2 })).private, true)
+  const tiers = (topLevel: Record<string, Encodable>) => parseValid(torrent({}, topLevel)).tiers
   assert.deepEqual(tiers({}), [])
   assert.deepEqual(tiers({ announce: 'http://a/' }), [['http://a/']])
   assert.deepEqual(tiers({ announce: 'http://a/', 'announce-list': [['http://b/', 7], [], 'c'] }), [
@@ -173,18 +173,18 @@ for (const [name, bytes, reason] of invalidInputs)
 
 test('accepts nested directories up to the depth limit', () => {
   const deep = (depth: number): Encodable => (depth === 0 ? leaf : { f: deep(depth - 1) })
-  assert.equal(good(v2({ a: deep(90) })).filesCount, 1)
+  assert.equal(parseValid(v2({ a: deep(90) })).filesCount, 1)
   assert(!readMetainfo(v2({ a: deep(100) }), hash).ok)
 })
 
 test('trailing bytes and duplicate keys leave the info-hash as it is', () => {
   const raw = Buffer.concat([encode(info()).subarray(0, -1), Buffer.from('4:name1:be')])
-  const { infoHashV1, name } = good(Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('4:infodee\n')]))
+  const { infoHashV1, name } = parseValid(Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('4:infodee\n')]))
   assert.deepEqual([infoHashV1, name], [hash('sha1', raw), 'a'])
 })
 
 test('URLs are trimmed, and `announce` is used if `announce-list` has no usable URL', () => {
-  const read = (beside: Record<string, Encodable>) => good(torrent({}, beside))
+  const read = (topLevel: Record<string, Encodable>) => parseValid(torrent({}, topLevel))
   const url = 'http://a/announce'
   for (const announce of [` ${url}`, `\t${url}\r\n`, `${url}\0`, `\ufeff${url}`])
     assert.deepEqual(read({ announce, 'announce-list': [[' ']] }).tiers, [[url]])

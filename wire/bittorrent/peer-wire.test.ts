@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import {
-  beginsHandshake,
+  isHandshakePrefix,
   decodeHandshake,
   encodeBlockHead,
   encodeHandshake,
@@ -19,19 +19,19 @@ function decodeAll(chunks: readonly Uint8Array[], piecesCount: number | null = 1
   const lines: string[] = []
   const decoder = new PeerDecoder(
     {
-      short: (...numbers) => lines.push(numbers.join(' ')),
-      long: (kind, body) => lines.push(`${kind}: ${body}`),
-      blockBegins: (...numbers) => lines.push(`block ${numbers.join(' ')}: `),
-      blockBytes: (bytes, from, to) => {
+      onShortMessage: (...numbers) => lines.push(numbers.join(' ')),
+      onLongMessage: (kind, body) => lines.push(`${kind}: ${body}`),
+      onBlockStart: (...numbers) => lines.push(`block ${numbers.join(' ')}: `),
+      onBlockData: (bytes, from, to) => {
         lines[lines.length - 1] += `${bytes.subarray(from, to)},`
         return true
       },
-      blockEnds: () => lines.push('whole'),
+      onBlockEnd: () => lines.push('whole'),
     },
     piecesCount,
   )
   for (const piece of chunks) decoder.feed(piece, 0, piece.length)
-  if (decoder.fault !== null) lines.push(`refused: ${decoder.fault}`)
+  if (decoder.error !== null) lines.push(`refused: ${decoder.error}`)
   return lines
 }
 
@@ -112,11 +112,11 @@ test('rejects an oversized message by its header, before the body arrives', () =
 
 test('a stopped decoder emits no further messages, even from the current chunk', () => {
   const kinds: number[] = []
-  const nothing = { blockBegins: () => {}, blockBytes: () => true, blockEnds: () => {}, long: () => {} }
+  const nothing = { onBlockStart: () => {}, onBlockData: () => true, onBlockEnd: () => {}, onLongMessage: () => {} }
   const decoder: PeerDecoder = new PeerDecoder(
     {
       ...nothing,
-      short: (kind) => {
+      onShortMessage: (kind) => {
         kinds.push(kind)
         decoder.stop()
       },
@@ -142,6 +142,6 @@ test('a handshake round-trips with its extension bits', () => {
   assert.deepEqual([...bytes.subarray(20, 28)], [0, 0, 0, 0, 0, 0x10, 0, 0x15])
   assert.deepEqual(decodeHandshake(bytes), hello)
   assert.equal(decodeHandshake(bytes.subarray(1)), null)
-  assert.equal(beginsHandshake(bytes.subarray(0, 3)), true)
-  assert.equal(beginsHandshake(Uint8Array.of(19, 65)), false)
+  assert.equal(isHandshakePrefix(bytes.subarray(0, 3)), true)
+  assert.equal(isHandshakePrefix(Uint8Array.of(19, 65)), false)
 })

@@ -7,8 +7,8 @@
 /** 1 + 19 bytes of protocol name, 8 reserved bytes, the infohash and the peer ID. */
 export const HANDSHAKE_BYTES = 68
 const PROTOCOL = Uint8Array.from('\x13BitTorrent protocol', (letter) => letter.charCodeAt(0))
-const HASH_AT = 28
-const PEER_ID_AT = 48
+const INFO_HASH_OFFSET = 28
+const PEER_ID_OFFSET = 48
 
 /** Maximum block size. In practice all clients request 16 KiB. */
 const MAX_BLOCK_BYTES = 128 * 1024
@@ -40,13 +40,13 @@ export function encodeHandshake(hello: Handshake): Uint8Array {
   bytes.set(PROTOCOL)
   if (hello.extended) bytes[25] = 0x10
   bytes[27] = (hello.dht ? 0x01 : 0) | (hello.fast ? 0x04 : 0) | (hello.v2 ? 0x10 : 0)
-  bytes.set(hello.infoHash.subarray(0, 20), HASH_AT)
-  bytes.set(hello.peerId, PEER_ID_AT)
+  bytes.set(hello.infoHash.subarray(0, 20), INFO_HASH_OFFSET)
+  bytes.set(hello.peerId, PEER_ID_OFFSET)
   return bytes
 }
 
 /** True if `bytes` could be the start of a plaintext handshake. Anything else may be an encrypted one. */
-export function beginsHandshake(bytes: Uint8Array): boolean {
+export function isHandshakePrefix(bytes: Uint8Array): boolean {
   const length = Math.min(bytes.length, PROTOCOL.length)
   for (let i = 0; i < length; i++) if (bytes[i] !== PROTOCOL[i]) return false
   return true
@@ -57,11 +57,11 @@ export function beginsHandshake(bytes: Uint8Array): boolean {
  * protocol.
  */
 export function decodeHandshake(bytes: Uint8Array, at = 0): Handshake | null {
-  if (bytes.length - at < HANDSHAKE_BYTES || !beginsHandshake(bytes.subarray(at))) return null
+  if (bytes.length - at < HANDSHAKE_BYTES || !isHandshakePrefix(bytes.subarray(at))) return null
   const last = bytes[at + 27]!
   return {
-    infoHash: new Uint8Array(bytes.subarray(at + HASH_AT, at + PEER_ID_AT)),
-    peerId: new Uint8Array(bytes.subarray(at + PEER_ID_AT, at + HANDSHAKE_BYTES)),
+    infoHash: new Uint8Array(bytes.subarray(at + INFO_HASH_OFFSET, at + PEER_ID_OFFSET)),
+    peerId: new Uint8Array(bytes.subarray(at + PEER_ID_OFFSET, at + HANDSHAKE_BYTES)),
     dht: (last & 0x01) !== 0,
     fast: (last & 0x04) !== 0,
     extended: (bytes[at + 25]! & 0x10) !== 0,
@@ -93,13 +93,13 @@ export const MESSAGE = {
 } as const
 
 const UNKNOWN = -1
-const VARIES = -2
+const VARIABLE_LENGTH = -2
 /** The required length prefix for each message ID, counting the ID byte. */
 const LENGTHS = new Int32Array(256).fill(UNKNOWN)
 for (const kind of [0, 1, 2, 3, 14, 15]) LENGTHS[kind] = 1
 for (const kind of [4, 13, 17]) LENGTHS[kind] = 5
 for (const kind of [6, 8, 16]) LENGTHS[kind] = 13
-for (const kind of [5, 7, 20, 22]) LENGTHS[kind] = VARIES
+for (const kind of [5, 7, 20, 22]) LENGTHS[kind] = VARIABLE_LENGTH
 for (const kind of [21, 23]) LENGTHS[kind] = 49
 LENGTHS[MESSAGE.port] = 3
 
@@ -108,14 +108,14 @@ export const MAX_SHORT_MESSAGE_BYTES = 17
 /** Size of a `piece` message's header: length, ID, piece index and offset. */
 export const BLOCK_HEAD_BYTES = 13
 
-const putWord = (bytes: Uint8Array, at: number, word: number): void => {
+const writeU32 = (bytes: Uint8Array, at: number, word: number): void => {
   bytes[at] = word >>> 24
   bytes[at + 1] = word >>> 16
   bytes[at + 2] = word >>> 8
   bytes[at + 3] = word
 }
 
-const wordAt = (bytes: Uint8Array, at: number): number =>
+const readU32 = (bytes: Uint8Array, at: number): number =>
   ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0
 
 /** Writes a fixed-size message with integer fields at `at`. Returns the offset after it. */
@@ -128,16 +128,16 @@ export function encodeShort(
   third = 0,
 ): number {
   const length = LENGTHS[kind]!
-  putWord(into, at, length)
+  writeU32(into, at, length)
   into[at + 4] = kind
   if (length === 3) {
     into[at + 5] = first >>> 8
     into[at + 6] = first
   }
-  if (length >= 5) putWord(into, at + 5, first)
+  if (length >= 5) writeU32(into, at + 5, first)
   if (length >= 13) {
-    putWord(into, at + 9, second)
-    putWord(into, at + 13, third)
+    writeU32(into, at + 9, second)
+    writeU32(into, at + 13, third)
   }
   return at + 4 + length
 }
@@ -150,17 +150,17 @@ export function encodeBlockHead(
   begin: number,
   length: number,
 ): number {
-  putWord(into, at, 9 + length)
+  writeU32(into, at, 9 + length)
   into[at + 4] = MESSAGE.piece
-  putWord(into, at + 5, piece)
-  putWord(into, at + 9, begin)
+  writeU32(into, at + 5, piece)
+  writeU32(into, at + 9, begin)
   return at + BLOCK_HEAD_BYTES
 }
 
 /** Encodes a message with a byte payload: bitfield, extended (starting with the extended ID) or hashes. */
 export function encodeLong(kind: number, body: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(5 + body.length)
-  putWord(bytes, 0, 1 + body.length)
+  writeU32(bytes, 0, 1 + body.length)
   bytes[4] = kind
   bytes.set(body, 5)
   return bytes
@@ -169,68 +169,68 @@ export function encodeLong(kind: number, body: Uint8Array): Uint8Array {
 /** The decoder's callbacks. Byte arguments are valid only during the call. */
 export type PeerMessages = {
   /** A message with up to three integer fields. Unused ones are 0. */
-  short(kind: number, first: number, second: number, third: number): void
+  onShortMessage(kind: number, first: number, second: number, third: number): void
   /** A message with a byte payload, other than `piece`. `body` follows the message ID. */
-  long(kind: number, body: Uint8Array): void
+  onLongMessage(kind: number, body: Uint8Array): void
   /** Starts a block. `blockBytes` calls follow in order, then `blockEnds`. */
-  blockBegins(piece: number, begin: number, length: number): void
+  onBlockStart(piece: number, begin: number, length: number): void
   /** Consumes block data. Return false for backpressure: the same bytes must then be fed again later. */
-  blockBytes(bytes: Uint8Array, from: number, to: number): boolean
-  blockEnds(): void
+  onBlockData(bytes: Uint8Array, from: number, to: number): boolean
+  onBlockEnd(): void
 }
 
 const EMPTY = new Uint8Array(0)
 
 /** Decodes one connection's incoming stream after the handshake. */
 export class PeerDecoder {
-  private readonly to: PeerMessages
+  private readonly listener: PeerMessages
   private maxBitfieldBytes = MAX_EARLY_BITFIELD_BYTES
   private maxMessageBytes = MAX_EARLY_BITFIELD_BYTES + 1
   /** Buffer for an incomplete message. */
-  private held = EMPTY
-  private heldBytes = 0
-  private blockLeft = 0
+  private buffered = EMPTY
+  private bufferedBytes = 0
+  private blockBytesLeft = 0
   /** Remaining bytes of an unknown message that is being skipped. */
-  private skipLeft = 0
+  private skipBytesLeft = 0
   /** The protocol error that stopped decoding, or null. */
-  fault: string | null = null
+  error: string | null = null
 
   constructor(to: PeerMessages, piecesCount: number | null) {
-    this.to = to
-    if (piecesCount !== null) this.knowPieces(piecesCount)
+    this.listener = to
+    if (piecesCount !== null) this.setPieceCount(piecesCount)
   }
 
   /**
    * Sets the piece count, which tightens the size limits. For a magnet link it is known only after the
    * metadata (BEP 9).
    */
-  knowPieces(count: number): void {
+  setPieceCount(count: number): void {
     this.maxBitfieldBytes = Math.ceil(count / 8)
     this.maxMessageBytes = Math.max(this.maxBitfieldBytes + 1, 2 * MAX_BLOCK_BYTES)
   }
 
   /** Stops decoding immediately, including the rest of the current chunk. */
   stop(): void {
-    this.fault ??= 'stopped'
+    this.error ??= 'stopped'
   }
 
   /** Decodes the range [from, to). Returns `to`, or the offset at which `blockBytes` applied backpressure. */
   feed(bytes: Uint8Array, from: number, to: number): number {
     let at = from
-    while (at < to && this.fault === null) {
-      if (this.blockLeft > 0) {
+    while (at < to && this.error === null) {
+      if (this.blockBytesLeft > 0) {
         const end = this.continueBlock(bytes, at, to)
         if (end === at) return at
         at = end
-      } else if (this.skipLeft > 0) {
-        const skipped = Math.min(this.skipLeft, to - at)
-        this.skipLeft -= skipped
+      } else if (this.skipBytesLeft > 0) {
+        const skipped = Math.min(this.skipBytesLeft, to - at)
+        this.skipBytesLeft -= skipped
         at += skipped
-      } else if (this.heldBytes > 0) at = this.hold(bytes, at, to)
+      } else if (this.bufferedBytes > 0) at = this.bufferPartial(bytes, at, to)
       else {
-        const needed = this.needed(bytes, at, to - at)
-        if (needed > to - at) at = this.hold(bytes, at, to)
-        else if (this.fault === null) {
+        const needed = this.bytesNeeded(bytes, at, to - at)
+        if (needed > to - at) at = this.bufferPartial(bytes, at, to)
+        else if (this.error === null) {
           this.dispatch(bytes, at)
           at += needed
         }
@@ -240,54 +240,54 @@ export class PeerDecoder {
   }
 
   private continueBlock(bytes: Uint8Array, at: number, to: number): number {
-    const end = Math.min(to, at + this.blockLeft)
-    if (!this.to.blockBytes(bytes, at, end)) return at
-    this.blockLeft -= end - at
-    if (this.blockLeft === 0 && this.fault === null) this.to.blockEnds()
+    const end = Math.min(to, at + this.blockBytesLeft)
+    if (!this.listener.onBlockData(bytes, at, end)) return at
+    this.blockBytesLeft -= end - at
+    if (this.blockBytesLeft === 0 && this.error === null) this.listener.onBlockEnd()
     return end
   }
 
   /** Buffers part of a message and dispatches it once it is complete. */
-  private hold(bytes: Uint8Array, from: number, to: number): number {
+  private bufferPartial(bytes: Uint8Array, from: number, to: number): number {
     let at = from
     for (;;) {
-      const needed = this.needed(this.held, 0, this.heldBytes)
-      if (this.fault !== null) return to
-      if (needed <= this.heldBytes) break
+      const needed = this.bytesNeeded(this.buffered, 0, this.bufferedBytes)
+      if (this.error !== null) return to
+      if (needed <= this.bufferedBytes) break
       if (at === to) return at
-      const more = Math.min(needed - this.heldBytes, to - at)
-      this.grow(this.heldBytes + more)
-      this.held.set(bytes.subarray(at, at + more), this.heldBytes)
-      this.heldBytes += more
+      const more = Math.min(needed - this.bufferedBytes, to - at)
+      this.grow(this.bufferedBytes + more)
+      this.buffered.set(bytes.subarray(at, at + more), this.bufferedBytes)
+      this.bufferedBytes += more
       at += more
     }
-    const whole = this.held
-    this.heldBytes = 0
+    const whole = this.buffered
+    this.bufferedBytes = 0
     // Large messages are rare, so do not keep their buffer.
-    if (whole.length > 64) this.held = EMPTY
+    if (whole.length > 64) this.buffered = EMPTY
     this.dispatch(whole, 0)
     return at
   }
 
   /** Grows the buffer by the data received, never by the untrusted length prefix. */
   private grow(bytes: number): void {
-    if (bytes <= this.held.length) return
-    const larger = new Uint8Array(Math.max(32, bytes, this.held.length * 2))
-    larger.set(this.held.subarray(0, this.heldBytes))
-    this.held = larger
+    if (bytes <= this.buffered.length) return
+    const larger = new Uint8Array(Math.max(32, bytes, this.buffered.length * 2))
+    larger.set(this.buffered.subarray(0, this.bufferedBytes))
+    this.buffered = larger
   }
 
   /** Returns the number of bytes needed to dispatch the message at `at`, judging by the `available` bytes. */
-  private needed(bytes: Uint8Array, at: number, available: number): number {
+  private bytesNeeded(bytes: Uint8Array, at: number, available: number): number {
     if (available < 4) return 4
-    const length = wordAt(bytes, at)
+    const length = readU32(bytes, at)
     if (length === 0) return 4
     if (length > this.maxMessageBytes) return this.fail(`invalid message length: ${length} bytes`)
     if (available < 5) return 5
     const kind = bytes[at + 4]!
     const exact = LENGTHS[kind]!
     if (exact === UNKNOWN) return 5
-    if (exact !== VARIES)
+    if (exact !== VARIABLE_LENGTH)
       return length === exact ? 4 + length : this.fail(`invalid length for message type ${kind}: ${length} bytes`)
     if (kind === MESSAGE.piece) {
       if (length > 9 && length <= 9 + MAX_BLOCK_BYTES) return BLOCK_HEAD_BYTES
@@ -303,24 +303,24 @@ export class PeerDecoder {
   }
 
   private fail(reason: string): number {
-    this.fault ??= reason
+    this.error ??= reason
     return 0
   }
 
   /** Dispatches the message at `at`, of which the `needed` bytes are present. */
   private dispatch(bytes: Uint8Array, at: number): void {
-    const length = wordAt(bytes, at)
+    const length = readU32(bytes, at)
     if (length === 0) return
     const kind = bytes[at + 4]!
     const exact = LENGTHS[kind]!
     if (kind === MESSAGE.piece) {
-      this.blockLeft = length - 9
-      this.to.blockBegins(wordAt(bytes, at + 5), wordAt(bytes, at + 9), length - 9)
-    } else if (exact === UNKNOWN) this.skipLeft = length - 1
-    else if (exact === VARIES || exact === 49) this.to.long(kind, bytes.subarray(at + 5, at + 4 + length))
-    else if (exact === 3) this.to.short(kind, (bytes[at + 5]! << 8) | bytes[at + 6]!, 0, 0)
+      this.blockBytesLeft = length - 9
+      this.listener.onBlockStart(readU32(bytes, at + 5), readU32(bytes, at + 9), length - 9)
+    } else if (exact === UNKNOWN) this.skipBytesLeft = length - 1
+    else if (exact === VARIABLE_LENGTH || exact === 49) this.listener.onLongMessage(kind, bytes.subarray(at + 5, at + 4 + length))
+    else if (exact === 3) this.listener.onShortMessage(kind, (bytes[at + 5]! << 8) | bytes[at + 6]!, 0, 0)
     else if (exact === 13)
-      this.to.short(kind, wordAt(bytes, at + 5), wordAt(bytes, at + 9), wordAt(bytes, at + 13))
-    else this.to.short(kind, exact === 5 ? wordAt(bytes, at + 5) : 0, 0, 0)
+      this.listener.onShortMessage(kind, readU32(bytes, at + 5), readU32(bytes, at + 9), readU32(bytes, at + 13))
+    else this.listener.onShortMessage(kind, exact === 5 ? readU32(bytes, at + 5) : 0, 0, 0)
   }
 }

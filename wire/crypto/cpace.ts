@@ -27,7 +27,7 @@ export type CpaceExchange = {
   /** The public share to send to the other side. */
   readonly share: Uint8Array
   /** Returns the 64-byte session key, given the other side's share. Returns null if that share is invalid. */
-  finish(theirs: Uint8Array): Uint8Array | null
+  finish(peerShare: Uint8Array): Uint8Array | null
 }
 
 export type Session = {
@@ -37,29 +37,29 @@ export type Session = {
   /** The session ID: `SESSION_BYTES` random bytes, chosen by the initiator for each run. */
   readonly session: Uint8Array
   /** True for the initiator. */
-  readonly begins: boolean
+  readonly isInitiator: boolean
   /** Associated data of each side. Only the draft's test vectors use it. */
-  readonly said?: { readonly first: string; readonly second: string }
+  readonly associatedData?: { readonly initiator: string; readonly responder: string }
 }
 
 /** Starts an exchange. `random` is 64 bytes and is passed only by tests. */
 export function share(
-  { password, channel, session, begins, said }: Session,
+  { password, channel, session, isInitiator, associatedData }: Session,
   random: Uint8Array = randomBytes(64),
 ): CpaceExchange {
   const known = lengthPrefixed(utf8(NAME), utf8(password))
   const padding = new Uint8Array(Math.max(0, BLOCK_BYTES - 1 - known.length))
   const start = sha512(concatBytes(known, lengthPrefixed(padding, channel, session)))
   const secret = scalarOf(random)
-  const own = ristretto255_hasher.deriveToCurve!(start).multiply(secret).toBytes()
+  const ownShare = ristretto255_hasher.deriveToCurve!(start).multiply(secret).toBytes()
   return {
-    share: own,
-    finish(theirs) {
-      const point = pointOf(theirs)
+    share: ownShare,
+    finish(peerShare) {
+      const point = pointOf(peerShare)
       if (point === null) return null
       const common = point.multiply(secret).toBytes()
-      const [first, second] = begins ? [own, theirs] : [theirs, own]
-      const transcript = [first, utf8(said?.first ?? ''), second, utf8(said?.second ?? '')]
+      const [first, second] = isInitiator ? [ownShare, peerShare] : [peerShare, ownShare]
+      const transcript = [first, utf8(associatedData?.initiator ?? ''), second, utf8(associatedData?.responder ?? '')]
       return sha512(lengthPrefixed(utf8(`${NAME}_ISK`), session, common, ...transcript))
     },
   }

@@ -34,7 +34,7 @@ const tokenOf = (networkKey: string, hkdf: Hkdf, label: string): string =>
     .replaceAll('=', '')
 
 /** Returns the key's ID: 12 derived bytes in hex, which reveal nothing about the key. */
-export const networkKeyName = (networkKey: string, hkdf: Hkdf): string =>
+export const networkKeyId = (networkKey: string, hkdf: Hkdf): string =>
   Array.from(bytes(hkdf('sha256', networkKey, '', 'skep replica key name v1', NAME_BYTES)), (byte) =>
     byte.toString(16).padStart(2, '0'),
   ).join('')

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { share } from './cpace.ts'
-import { newSecret, noiseInitiate, noiseRespond, publicOf } from './noise.ts'
+import { newSecret, noiseInitiate, noiseRespond, publicKeyOf } from './noise.ts'
 
 const hex = (text: string): Uint8Array => Uint8Array.fromHex(text.replaceAll(/\s/g, ''))
 
@@ -31,7 +31,7 @@ test('Noise_NK_25519_ChaChaPoly_SHA256 matches the cacophony test vector', () =>
   ].map(([payload, sealed]) => ({ payload: hex(payload!), sealed: hex(sealed!) }))
   const [first, second, ...later] = messages
   const ephemeral = hex('893e28b9dc6ca8d611ab664754b8ceb7bac5117349a4439a6b0569da977c464a')
-  const initiator = noiseInitiate(publicOf(secret), 'John Galt', first!.payload, ephemeral)
+  const initiator = noiseInitiate(publicKeyOf(secret), 'John Galt', first!.payload, ephemeral)
   assert.deepEqual(initiator.message, first!.sealed)
   const other = hex('bbdb4cdbd309f1a1f2e1456967fe288cadd6f712d65dc7b7793d5e63da6b375b')
   const responder = noiseRespond(secret, 'John Galt', initiator.message, second!.payload, other)!
@@ -49,13 +49,13 @@ test('Noise_NK_25519_ChaChaPoly_SHA256 matches the cacophony test vector', () =>
 
 test('rejects a wrong key, a wrong prologue, an invalid key and a modified message', () => {
   const secret = newSecret()
-  const { message, finish } = noiseInitiate(publicOf(secret), 'a page')
+  const { message, finish } = noiseInitiate(publicKeyOf(secret), 'a page')
   assert.equal(noiseRespond(newSecret(), 'a page', message), null)
   assert.equal(noiseRespond(secret, 'a relay', message), null)
   assert.equal(noiseRespond(secret, 'a page', new Uint8Array(48)), null)
   assert.equal(
     finish(
-      noiseRespond(newSecret(), 'a page', noiseInitiate(publicOf(newSecret()), 'a page').message)?.message ??
+      noiseRespond(newSecret(), 'a page', noiseInitiate(publicKeyOf(newSecret()), 'a page').message)?.message ??
         new Uint8Array(48),
     ),
     null,
@@ -71,14 +71,14 @@ test("CPace matches the draft's ristretto255 test vector", () => {
     password: 'Password',
     channel: hex('0b415f696e69746961746f720b425f726573706f6e646572'),
     session: hex('7e4b4791d6a8ef019b936c79fb7f2c57'),
-    said: { first: 'ADa', second: 'ADb' },
+    associatedData: { initiator: 'ADa', responder: 'ADb' },
   }
   const first = share(
-    { ...session, begins: true },
+    { ...session, isInitiator: true },
     hex('da3d23700a9e5699258aef94dc060dfda5ebb61f02a5ea77fad53f4ff0976d08'),
   )
   const second = share(
-    { ...session, begins: false },
+    { ...session, isInitiator: false },
     hex('d2316b454718c35362d83d69df6320f38578ed5984651435e2949762d900b80d'),
   )
   assert.deepEqual(first.share, hex('d6bac480f2c386c394efc7c47adb9925dcd2630b64f240c50f8d0eec482b9157'))
@@ -91,6 +91,6 @@ test("CPace matches the draft's ristretto255 test vector", () => {
   assert.deepEqual(second.finish(first.share), secret)
   assert.equal(first.finish(new Uint8Array(32)), null, 'the neutral element')
   assert.equal(first.finish(new Uint8Array(32).fill(255)), null, 'an invalid point')
-  const other = share({ ...session, password: 'password', begins: false })
+  const other = share({ ...session, password: 'password', isInitiator: false })
   assert.notDeepEqual(first.finish(other.share), other.finish(first.share))
 })

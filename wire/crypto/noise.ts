@@ -20,7 +20,7 @@ const EMPTY = new Uint8Array(0)
 /** CipherState for one direction: a key and a nonce counter. */
 class Cipher {
   private readonly key: Uint8Array
-  private number = 0n
+  private counter = 0n
 
   constructor(key: Uint8Array) {
     this.key = key
@@ -28,12 +28,12 @@ class Cipher {
 
   private nonce(): Uint8Array {
     const nonce = new Uint8Array(12)
-    new DataView(nonce.buffer).setBigUint64(4, this.number++, true)
+    new DataView(nonce.buffer).setBigUint64(4, this.counter++, true)
     return nonce
   }
 
-  seal(plain: Uint8Array, data: Uint8Array = EMPTY): Uint8Array {
-    return chacha20poly1305(this.key, this.nonce(), data).encrypt(plain)
+  seal(plaintext: Uint8Array, data: Uint8Array = EMPTY): Uint8Array {
+    return chacha20poly1305(this.key, this.nonce(), data).encrypt(plaintext)
   }
 
   /** Decrypts the next message. Returns null if authentication fails. */
@@ -57,7 +57,7 @@ export function ciphersOf(secret: Uint8Array, salt: Uint8Array, first: boolean):
 }
 
 export const newSecret = (): Uint8Array => x25519.utils.randomSecretKey()
-export const publicOf = (secret: Uint8Array): Uint8Array => x25519.getPublicKey(secret)
+export const publicKeyOf = (secret: Uint8Array): Uint8Array => x25519.getPublicKey(secret)
 
 /** SymmetricState (section 5.2). */
 class SymmetricState {
@@ -81,16 +81,16 @@ class SymmetricState {
     this.cipher = new Cipher(keys.slice(KEY_BYTES))
   }
 
-  seal(plain: Uint8Array): Uint8Array {
-    const sealed = this.cipher.seal(plain, this.hash)
+  seal(plaintext: Uint8Array): Uint8Array {
+    const sealed = this.cipher.seal(plaintext, this.hash)
     this.mix(sealed)
     return sealed
   }
 
   open(sealed: Uint8Array): Uint8Array | null {
-    const plain = this.cipher.open(sealed, this.hash)
+    const plaintext = this.cipher.open(sealed, this.hash)
     this.mix(sealed)
-    return plain
+    return plaintext
   }
 
   split(first: boolean): Ciphers {
@@ -112,18 +112,18 @@ export function noiseInitiate(
   ephemeral: Uint8Array = newSecret(),
 ): InitiatorHandshake {
   const state = new SymmetricState(prologue, responder)
-  const own = publicOf(ephemeral)
-  state.mix(own)
+  const ephemeralPublic = publicKeyOf(ephemeral)
+  state.mix(ephemeralPublic)
   state.mixKey(ephemeral, responder)
-  const message = concatBytes(own, state.seal(payload))
+  const message = concatBytes(ephemeralPublic, state.seal(payload))
   return {
     message,
     finish(noiseRespond) {
       if (noiseRespond.length < HANDSHAKE_BYTES) return null
-      const theirs = noiseRespond.slice(0, KEY_BYTES)
-      state.mix(theirs)
+      const peerEphemeral = noiseRespond.slice(0, KEY_BYTES)
+      state.mix(peerEphemeral)
       try {
-        state.mixKey(ephemeral, theirs)
+        state.mixKey(ephemeral, peerEphemeral)
       } catch {
         return null
       }
@@ -151,19 +151,19 @@ export function noiseRespond(
   ephemeral: Uint8Array = newSecret(),
 ): ResponderHandshake | null {
   if (initiatorMessage.length < HANDSHAKE_BYTES) return null
-  const state = new SymmetricState(prologue, publicOf(secret))
-  const theirs = initiatorMessage.slice(0, KEY_BYTES)
-  state.mix(theirs)
+  const state = new SymmetricState(prologue, publicKeyOf(secret))
+  const peerEphemeral = initiatorMessage.slice(0, KEY_BYTES)
+  state.mix(peerEphemeral)
   try {
-    state.mixKey(secret, theirs)
+    state.mixKey(secret, peerEphemeral)
   } catch {
     return null
   }
   const plaintext = state.open(initiatorMessage.slice(KEY_BYTES))
   if (plaintext === null) return null
-  const own = publicOf(ephemeral)
-  state.mix(own)
-  state.mixKey(ephemeral, theirs)
-  const message = concatBytes(own, state.seal(payload))
+  const ephemeralPublic = publicKeyOf(ephemeral)
+  state.mix(ephemeralPublic)
+  state.mixKey(ephemeral, peerEphemeral)
+  const message = concatBytes(ephemeralPublic, state.seal(payload))
   return { message, ciphers: state.split(false), payload: plaintext }
 }

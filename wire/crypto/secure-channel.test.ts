@@ -6,38 +6,38 @@ import { ciphersOf } from './noise.ts'
 import { CLOSE_ABNORMAL, EncryptedChannel, WINDOW_BYTES } from './secure-channel.ts'
 
 /** Creates both ends. Records queue in `up` and `down` until `carry` delivers them. */
-function pair(mostBytes = 1 << 20) {
+function pair(maxMessageBytes = 1 << 20) {
   const [up, down]: [Uint8Array[], Uint8Array[]] = [[], []]
-  const said: string[] = []
+  const received: string[] = []
   const ended: [number, string][] = []
   const end = (first: boolean, queue: Uint8Array[]): EncryptedChannel =>
     new EncryptedChannel({
       ciphers: ciphersOf(new Uint8Array(32).fill(7), new Uint8Array(32), first),
-      mostBytes,
+      maxMessageBytes,
       send: (record) => queue.push(record),
-      heard: (text) => said.push(text),
-      closed: (code, reason) => ended.push([code, reason]),
+      onMessage: (text) => received.push(text),
+      onClose: (code, reason) => ended.push([code, reason]),
     })
   const [page, agent] = [end(true, up), end(false, down)]
   const carry = (): void => {
     while (up.length + down.length > 0) {
-      for (const record of up.splice(0)) agent.hear(record)
-      for (const record of down.splice(0)) page.hear(record)
+      for (const record of up.splice(0)) agent.receive(record)
+      for (const record of down.splice(0)) page.receive(record)
     }
   }
-  return { page, agent, up, down, said, ended, carry }
+  return { page, agent, up, down, said: received, ended, carry }
 }
 
 test('delivers a long message intact while limiting the bytes in flight to the window', () => {
-  const { page, up, said, carry } = pair()
+  const { page, up, said: received, carry } = pair()
   const text = 'añ😀'.repeat(50_000)
   page.send(text)
   page.send('')
   assert.ok(up.reduce((sum, { length }) => sum + length, 0) < WINDOW_BYTES * 1.5)
-  assert.ok(page.unread > 300_000)
+  assert.ok(page.bufferedAmount > 300_000)
   carry()
-  assert.deepEqual(said, [text, ''])
-  assert.ok(page.unread < WINDOW_BYTES / 2)
+  assert.deepEqual(received, [text, ''])
+  assert.ok(page.bufferedAmount < WINDOW_BYTES / 2)
 })
 
 test('closes the channel when a record is dropped, replayed, modified or reordered', () => {
@@ -50,13 +50,13 @@ test('closes the channel when a record is dropped, replayed, modified or reorder
     (up) => up.reverse(),
   ]
   for (const change of tamper) {
-    const { page, up, said, ended, carry } = pair()
+    const { page, up, said: received, ended, carry } = pair()
     page.send('one')
     page.send('two')
     change(up)
     carry()
     assert.deepEqual(ended, [[CLOSE_ABNORMAL, '']])
-    assert.ok(said.length <= 1, 'no message is delivered after the error')
+    assert.ok(received.length <= 1, 'no message is delivered after the error')
   }
 })
 

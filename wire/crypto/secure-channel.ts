@@ -27,21 +27,21 @@ export const CLOSE_ABNORMAL = 1006
 export type EncryptedChannelOptions = {
   readonly ciphers: Ciphers
   /** Maximum size of an incoming message, in bytes. */
-  readonly mostBytes: number
+  readonly maxMessageBytes: number
   /** Sends a record. The transport must preserve order. */
   readonly send: (record: Uint8Array) => void
-  readonly heard: (text: string) => void
+  readonly onMessage: (text: string) => void
   /**
    * Called once when the channel closes. `code` is 1006 if a record failed authentication or the transport
    * was lost.
    */
-  readonly closed: (code: number, reason: string) => void
+  readonly onClose: (code: number, reason: string) => void
 }
 
 export class EncryptedChannel {
   private readonly o: EncryptedChannelOptions
   private readonly waiting: Uint8Array[] = []
-  private waitingBytes = 0
+  private queuedBytes = 0
   private sent = 0
   private acked = 0
   private parts: Uint8Array[] = []
@@ -50,13 +50,13 @@ export class EncryptedChannel {
   private lastAckSent = 0
   private isClosed = false
 
-  constructor(ends: EncryptedChannelOptions) {
-    this.o = ends
+  constructor(options: EncryptedChannelOptions) {
+    this.o = options
   }
 
   /** Number of bytes that are queued or unacknowledged. */
-  get unread(): number {
-    return this.waitingBytes + this.sent - this.acked
+  get bufferedAmount(): number {
+    return this.queuedBytes + this.sent - this.acked
   }
 
   send(text: string): void {
@@ -65,22 +65,22 @@ export class EncryptedChannel {
     for (let at = 0; at === 0 || at < bytes.length; at += PART_BYTES) {
       const part = bytes.subarray(at, at + PART_BYTES)
       this.waiting.push(record(at + PART_BYTES < bytes.length ? PART : LAST, part))
-      this.waitingBytes += part.length
+      this.queuedBytes += part.length
     }
-    this.flow()
+    this.sendQueued()
   }
 
-  private flow(): void {
+  private sendQueued(): void {
     while (this.waiting.length > 0 && this.sent - this.acked < WINDOW_BYTES) {
       const next = this.waiting.shift()!
-      this.waitingBytes -= next.length - 1
+      this.queuedBytes -= next.length - 1
       this.sent += next.length - 1
       this.sendRecord(next)
     }
   }
 
-  private sendRecord(plain: Uint8Array): void {
-    this.o.send(this.o.ciphers.out.seal(plain))
+  private sendRecord(plaintext: Uint8Array): void {
+    this.o.send(this.o.ciphers.out.seal(plaintext))
   }
 
   /** Sends a close record and discards queued messages. */
@@ -95,7 +95,7 @@ export class EncryptedChannel {
   }
 
   /** Closes the channel because the transport is gone. */
-  broken(): void {
+  abort(): void {
     this.end(CLOSE_ABNORMAL, '')
   }
 
@@ -104,36 +104,36 @@ export class EncryptedChannel {
     this.isClosed = true
     this.waiting.length = 0
     this.parts = []
-    this.o.closed(code, reason)
+    this.o.onClose(code, reason)
   }
 
-  hear(sealed: Uint8Array): void {
+  receive(sealed: Uint8Array): void {
     if (this.isClosed) return
-    const plain = this.o.ciphers.in.open(sealed)
-    if (plain === null || plain.length === 0) {
-      this.broken()
+    const plaintext = this.o.ciphers.in.open(sealed)
+    if (plaintext === null || plaintext.length === 0) {
+      this.abort()
       return
     }
-    const body = plain.subarray(1)
-    const numbers = new DataView(plain.buffer, plain.byteOffset + 1, body.length)
-    if (plain[0] === PART || plain[0] === LAST) this.part(body, plain[0] === LAST)
-    else if (plain[0] === ACK && body.length === 4) {
+    const body = plaintext.subarray(1)
+    const numbers = new DataView(plaintext.buffer, plaintext.byteOffset + 1, body.length)
+    if (plaintext[0] === PART || plaintext[0] === LAST) this.receivePart(body, plaintext[0] === LAST)
+    else if (plaintext[0] === ACK && body.length === 4) {
       const more = (numbers.getUint32(0) - (this.acked % TWO_32) + TWO_32) % TWO_32
       if (more > this.sent - this.acked) {
-        this.broken()
+        this.abort()
         return
       }
       this.acked += more
-      this.flow()
-    } else if (plain[0] === CLOSE_RECORD && body.length >= 2)
+      this.sendQueued()
+    } else if (plaintext[0] === CLOSE_RECORD && body.length >= 2)
       this.end(numbers.getUint16(0), new TextDecoder().decode(body.subarray(2)))
-    else this.broken()
+    else this.abort()
   }
 
-  private part(part: Uint8Array, isLast: boolean): void {
+  private receivePart(part: Uint8Array, isLast: boolean): void {
     this.parts.push(part)
     this.partBytes += part.length
-    if (this.partBytes > this.o.mostBytes) {
+    if (this.partBytes > this.o.maxMessageBytes) {
       this.close(1009, 'the message is too large')
       return
     }
@@ -149,13 +149,13 @@ export class EncryptedChannel {
     const text = this.parts.map((each) => decoder.decode(each, { stream: true })).join('') + decoder.decode()
     this.parts = []
     this.partBytes = 0
-    this.o.heard(text)
+    this.o.onMessage(text)
   }
 }
 
 function record(kind: number, body: Uint8Array): Uint8Array {
-  const plain = new Uint8Array(1 + body.length)
-  plain[0] = kind
-  plain.set(body, 1)
-  return plain
+  const plaintext = new Uint8Array(1 + body.length)
+  plaintext[0] = kind
+  plaintext.set(body, 1)
+  return plaintext
 }

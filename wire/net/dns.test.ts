@@ -65,8 +65,8 @@ test('messages survive an encode and decode round trip', () => {
   })
   fc.assert(
     fc.property(message, (generated) => {
-      const said = JSON.parse(JSON.stringify(generated))
-      assert.deepEqual(decodeDns(encodeDns(said)), said)
+      const copy = JSON.parse(JSON.stringify(generated))
+      assert.deepEqual(decodeDns(encodeDns(copy)), copy)
     }),
   )
 })
@@ -79,10 +79,10 @@ test('encodes an NSEC type bitmap as in RFC 4034', () => {
     ttlSeconds: 120,
     flush: true,
   }
-  const said = encodeDns({ ...nothing, id: 0, response: true, truncated: false, answers: [nsec] })
+  const copy = encodeDns({ ...nothing, id: 0, response: true, truncated: false, answers: [nsec] })
   const data = '01 61 05 6c6f63616c 00 00 04 40000008'
   assert.ok(
-    Buffer.from(said)
+    Buffer.from(copy)
       .toString('hex')
       .endsWith(hex(data).reduce((all, b) => all + b.toString(16).padStart(2, '0'), '')),
   )

@@ -106,11 +106,11 @@ class Reader {
     return from
   }
 
-  two(): number {
+  uint16(): number {
     return this.view.getUint16(this.advance(2))
   }
 
-  four(): number {
+  uint32(): number {
     return this.view.getUint32(this.advance(4))
   }
 
@@ -156,9 +156,9 @@ export function decodeDns(bytes: Uint8Array): DnsMessage | null {
   if (bytes.length < HEADER_BYTES || bytes.length > MAX_MESSAGE_BYTES) return null
   const reader = new Reader(bytes)
   try {
-    const id = reader.two()
-    const flags = reader.two()
-    const counts = [reader.two(), reader.two(), reader.two(), reader.two()] as const
+    const id = reader.uint16()
+    const flags = reader.uint16()
+    const counts = [reader.uint16(), reader.uint16(), reader.uint16(), reader.uint16()] as const
     if ((flags & OPCODE_RCODE_MASK) !== 0 || counts[0] + counts[1] + counts[2] + counts[3] > MAX_RECORDS)
       return null
     const many = <T>(count: number, one: () => T): T[] => Array.from({ length: count }, one)
@@ -182,16 +182,16 @@ const typeName = (number: number): string => NAMES.get(number) ?? String(number)
 
 function readQuestion(reader: Reader): Question {
   const name = reader.name()
-  const type = typeName(reader.two())
-  return { name, type, unicast: (reader.two() & TOP_BIT) !== 0 }
+  const type = typeName(reader.uint16())
+  return { name, type, unicast: (reader.uint16() & TOP_BIT) !== 0 }
 }
 
 function readRecord(reader: Reader): DnsRecord {
   const name = reader.name()
-  const number = reader.two()
-  const flush = (reader.two() & TOP_BIT) !== 0
-  const ttlSeconds = reader.four()
-  const length = reader.two()
+  const number = reader.uint16()
+  const flush = (reader.uint16() & TOP_BIT) !== 0
+  const ttlSeconds = reader.uint32()
+  const length = reader.uint16()
   const end = reader.at + length
   const data = readData(reader, number, length)
   // Skip any record data that was not parsed.
@@ -206,7 +206,7 @@ function readData(reader: Reader, number: number, length: number): RecordData {
       return { type: 'PTR', target: reader.name() }
     case 'SRV': {
       reader.take(4)
-      const port = reader.two()
+      const port = reader.uint16()
       return { type: 'SRV', port, target: reader.name() }
     }
     case 'TXT': {
@@ -232,15 +232,15 @@ function readData(reader: Reader, number: number, length: number): RecordData {
 class Writer {
   readonly bytes: number[] = []
   /** Offsets of the names already written, keyed by lowercase name, for compression. */
-  private readonly known = new Map<string, number>()
+  private readonly nameOffsets = new Map<string, number>()
 
-  two(value: number): void {
+  uint16(value: number): void {
     this.bytes.push((value >>> 8) & 0xff, value & 0xff)
   }
 
-  four(value: number): void {
-    this.two(value >>> 16)
-    this.two(value & 0xffff)
+  uint32(value: number): void {
+    this.uint16(value >>> 16)
+    this.uint16(value & 0xffff)
   }
 
   /** Writes a name. With `compress`, a suffix that was already written becomes a pointer. */
@@ -248,12 +248,12 @@ class Writer {
     const labels = labelsOf(name)
     for (let i = 0; i < labels.length; i++) {
       const rest = fold(labels.slice(i).map(escapeLabel).join('.'))
-      const before = this.known.get(rest)
+      const before = this.nameOffsets.get(rest)
       if (compress && before !== undefined) {
-        this.two(0xc000 | before)
+        this.uint16(0xc000 | before)
         return
       }
-      if (this.bytes.length < 0x4000 && before === undefined) this.known.set(rest, this.bytes.length)
+      if (this.bytes.length < 0x4000 && before === undefined) this.nameOffsets.set(rest, this.bytes.length)
       const label = encoder.encode(labels[i]!)
       if (label.length > MAX_LABEL_BYTES) throw new RangeError(`invalid DNS label length: ${label.length} bytes`)
       this.bytes.push(label.length, ...label)
@@ -269,21 +269,21 @@ class Writer {
 export function encodeDns(message: DnsMessage): Uint8Array {
   const { questions, answers, authorities, additionals } = message
   const writer = new Writer()
-  writer.two(message.id)
-  writer.two((message.response ? RESPONSE | AUTHORITATIVE : 0) | (message.truncated ? TRUNCATED : 0))
-  for (const part of [questions, answers, authorities, additionals]) writer.two(part.length)
+  writer.uint16(message.id)
+  writer.uint16((message.response ? RESPONSE | AUTHORITATIVE : 0) | (message.truncated ? TRUNCATED : 0))
+  for (const part of [questions, answers, authorities, additionals]) writer.uint16(part.length)
   for (const { name, type, unicast } of questions) {
     writer.name(name, true)
-    writer.two(NUMBERS[type] ?? Number(type))
-    writer.two(INTERNET | (unicast ? TOP_BIT : 0))
+    writer.uint16(NUMBERS[type] ?? Number(type))
+    writer.uint16(INTERNET | (unicast ? TOP_BIT : 0))
   }
   for (const record of [...answers, ...authorities, ...additionals]) {
     writer.name(record.name, true)
-    writer.two(record.type === 'OTHER' ? record.number : NUMBERS[record.type]!)
-    writer.two(INTERNET | (record.flush ? TOP_BIT : 0))
-    writer.four(record.ttlSeconds)
+    writer.uint16(record.type === 'OTHER' ? record.number : NUMBERS[record.type]!)
+    writer.uint16(INTERNET | (record.flush ? TOP_BIT : 0))
+    writer.uint32(record.ttlSeconds)
     const at = writer.bytes.length
-    writer.two(0)
+    writer.uint16(0)
     writeData(writer, record)
     const length = writer.bytes.length - at - 2
     writer.bytes[at] = length >>> 8
@@ -299,8 +299,8 @@ function writeData(writer: Writer, record: DnsRecord): void {
       writer.name(record.target, true)
       return
     case 'SRV':
-      writer.four(0)
-      writer.two(record.port)
+      writer.uint32(0)
+      writer.uint16(record.port)
       writer.name(record.target, false)
       return
     case 'TXT':
@@ -333,7 +333,7 @@ function writeData(writer: Writer, record: DnsRecord): void {
  */
 export function orderOf(record: DnsRecord): Uint8Array {
   const writer = new Writer()
-  writer.two(record.type === 'OTHER' ? record.number : NUMBERS[record.type]!)
+  writer.uint16(record.type === 'OTHER' ? record.number : NUMBERS[record.type]!)
   if (record.type === 'PTR') writer.name(record.target, false)
   else writeData(writer, record)
   return Uint8Array.from(writer.bytes)

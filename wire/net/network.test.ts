@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { formatNetwork, parseNetwork } from './network.ts'
 
 test('normalizes each network to one canonical form', () => {
-  for (const [text, shown] of [
+  for (const [text, formatted] of [
     ['192.0.2.77/24', '192.0.2.0/24'],
     ['10.1.2.3', '10.1.2.3/32'],
     ['128.0.0.0/1', '128.0.0.0/1'],
@@ -13,7 +13,7 @@ test('normalizes each network to one canonical form', () => {
     ['::1', '::1/128'],
     ['::ffff:0:0/95', '::fffe:0:0/95'],
   ] as const)
-    assert.equal(formatNetwork(parseNetwork(text)!), shown)
+    assert.equal(formatNetwork(parseNetwork(text)!), formatted)
 })
 
 test('rejects invalid networks and those that match all addresses', () => {

@@ -11,15 +11,15 @@ const MAPPED = 96
 /** Parses `192.0.2.0/24`, `2001:db8::/32` or a bare address. Returns null if the text is invalid. */
 export function parseNetwork(text: string): Uint8Array | null {
   const [address = '', bits, ...more] = text.split('/')
-  const four = parseIPv4(address)
-  const raw = four ?? parseIPv6(address)
+  const ipv4 = parseIPv4(address)
+  const raw = ipv4 ?? parseIPv6(address)
   if (raw === null || more.length > 0 || (bits !== undefined && !/^\d{1,3}$/.test(bits))) return null
-  const before = four === null ? 0 : MAPPED
+  const before = ipv4 === null ? 0 : MAPPED
   const prefix = before + (bits === undefined ? raw.length * 8 : Number(bits))
   if (prefix <= before || prefix > 128) return null
   const out = new Uint8Array(NETWORK_BYTES)
   out[3] = prefix
-  if (four !== null) out.fill(0xff, 14, 16)
+  if (ipv4 !== null) out.fill(0xff, 14, 16)
   out.set(raw, NETWORK_BYTES - raw.length)
   for (let i = 0; i < 16; i++) {
     const prefixBits = Math.min(8, Math.max(0, prefix - i * 8))

@@ -109,7 +109,7 @@ test('only a multicast destination marks a datagram as sent to a group', () => {
   const toGroup = (client: string, destination: string): boolean => {
     const n = writeProxyV2(out, 0, mappedAddress(client)!, 1, mappedAddress(destination)!, 2, null)
     assert.equal(h.read(out, 0, n), n)
-    return h.toGroup
+    return h.isToMulticast
   }
   assert.equal(toGroup('192.0.2.1', '239.192.69.69'), true)
   assert.equal(toGroup('fe80::1', 'ff15::efc0:4545'), true)

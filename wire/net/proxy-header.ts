@@ -89,8 +89,8 @@ export class ProxyHeader {
     if (tlvs > total) return 0
     this.kind = PROXY
     if (v4) {
-      this.mapped(bytes, at + 16, 0)
-      this.mapped(bytes, at + 20, 16)
+      this.readMappedIPv4(bytes, at + 16, 0)
+      this.readMappedIPv4(bytes, at + 20, 16)
     } else for (let i = 0; i < 32; i++) this.addresses[i] = bytes[at + 16 + i]!
     this.clientPort = readU16(bytes, at + tlvs - 4)
     this.destinationPort = readU16(bytes, at + tlvs - 2)
@@ -105,7 +105,7 @@ export class ProxyHeader {
     return SPP_BYTES
   }
 
-  private mapped(bytes: Uint8Array, from: number, to: number): void {
+  private readMappedIPv4(bytes: Uint8Array, from: number, to: number): void {
     const { addresses } = this
     for (let i = 0; i < 10; i++) addresses[to + i] = 0
     addresses[to + 10] = addresses[to + 11] = 0xff
@@ -136,7 +136,7 @@ export class ProxyHeader {
   }
 
   /** True if the destination is a multicast address. */
-  get toGroup(): boolean {
+  get isToMulticast(): boolean {
     return this.kind !== LOCAL && isMulticast(this.addresses, 16)
   }
 }

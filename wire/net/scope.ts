@@ -53,15 +53,15 @@ const bytesOf = (address: string): Uint8Array | null => parseIPv4(address) ?? pa
 const table = <T extends readonly [string, number, unknown]>(
   rows: readonly T[],
 ): readonly (readonly [Uint8Array, number, T[2]])[] =>
-  rows.map(([prefix, bits, what]) => [bytesOf(prefix)!, bits, what] as const)
+  rows.map(([prefix, bits, scope]) => [bytesOf(prefix)!, bits, scope] as const)
 const TABLE_4 = table(RANGES_4)
 const TABLE_6 = table(RANGES_6)
 const EMBEDDED_IPV4_TABLE = table(EMBEDDED_IPV4_RANGES)
 
 export function within(address: Uint8Array, prefix: Uint8Array, bits: number): boolean {
   if (address.length !== prefix.length) return false
-  for (let i = 0, left = bits; left > 0; i++, left -= 8)
-    if ((address[i]! ^ prefix[i]!) >> (left >= 8 ? 0 : 8 - left) !== 0) return false
+  for (let i = 0, bitsLeft = bits; bitsLeft > 0; i++, bitsLeft -= 8)
+    if ((address[i]! ^ prefix[i]!) >> (bitsLeft >= 8 ? 0 : 8 - bitsLeft) !== 0) return false
   return true
 }
 

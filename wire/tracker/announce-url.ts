@@ -9,19 +9,19 @@ const SKEP_PASSKEY_IN_QUERY = new RegExp(`^t=(${SKEP_PASSKEY})$`)
 const PASSKEY_IN_PATH = /\/(?:[0-9a-f]{32}|[0-9a-f]{40})(?=\/)/gi
 const PASSKEY_IN_QUERY = /^(passkey|torrent_pass|authkey)=/i
 
-type Parts = { readonly before: string; readonly path: string; readonly members: readonly string[] }
+type Parts = { readonly before: string; readonly path: string; readonly params: readonly string[] }
 
 /** Splits a URL without normalizing it. `before` is the scheme, user info, host and port. */
 function partsOf(url: string): Parts | null {
   const [, before, path, query] = /^([a-z]+:\/\/[^/?#]*)([^?#]*)(?:\?([^#]*))?/i.exec(url) ?? []
-  return before === undefined ? null : { before, path: path!, members: query?.split('&') ?? [] }
+  return before === undefined ? null : { before, path: path!, params: query?.split('&') ?? [] }
 }
 
 /** Returns the Skep passkey in an announce URL, or null if there is none. */
 export function skepPasskeyOf(url: string): string | null {
   const parts = partsOf(url)
   if (parts === null) return null
-  const queryMatch = parts.members
+  const queryMatch = parts.params
     .map((member) => SKEP_PASSKEY_IN_QUERY.exec(member))
     .find((one) => one !== null)
   return (SKEP_PASSKEY_IN_PATH.exec(parts.path) ?? queryMatch)?.[1] ?? null
@@ -55,14 +55,14 @@ export function publicUrl(url: string): string {
 function withoutSecret(url: string): string {
   const parts = partsOf(url)
   if (parts === null) return url
-  const { before, path, members } = parts
-  const left = members.filter(
+  const { before, path, params } = parts
+  const remaining = params.filter(
     (member) => !SKEP_PASSKEY_IN_QUERY.test(member) && !PASSKEY_IN_QUERY.test(member),
   )
   const open = path.replace(SKEP_PASSKEY_IN_PATH, '').replace(PASSKEY_IN_PATH, '')
   const withoutUserInfo = before.replace(/\/\/.*@/, '//')
-  if (withoutUserInfo === before && open === path && left.length === members.length) return url
-  return `${withoutUserInfo}${open}${left.length > 0 ? `?${left.join('&')}` : ''}`
+  if (withoutUserInfo === before && open === path && remaining.length === params.length) return url
+  return `${withoutUserInfo}${open}${remaining.length > 0 ? `?${remaining.join('&')}` : ''}`
 }
 
 /**
@@ -73,6 +73,6 @@ export function withPersonalUrls(
   tiers: readonly (readonly string[])[],
   personal: readonly string[],
 ): readonly (readonly string[])[] {
-  const own = new Map(personal.map((url) => [publicUrl(url), url]))
-  return tiers.map((urls) => urls.map((url) => own.get(url) ?? url))
+  const byPublicUrl = new Map(personal.map((url) => [publicUrl(url), url]))
+  return tiers.map((urls) => urls.map((url) => byPublicUrl.get(url) ?? url))
 }

@@ -31,10 +31,10 @@ export const DISCOVERY_PORT = 5556
 export const DISCOVERY_QUERY = 1
 const DISCOVERY_RESPONSE = 2
 /** Messages between a cluster's sidecars (neighbor.ts). */
-export const NEIGHBOUR = 3
+export const NEIGHBOR = 3
 
 export const HEAD_BYTES = 8
-const BODY_AT = 12
+const BODY_OFFSET = 12
 export const DISCOVERY_QUERY_BYTES = 1200
 /** Member names are dropped before the list shrinks below this many tiers. */
 const MIN_TIERS = 3
@@ -57,14 +57,14 @@ export function writeHead(out: Uint8Array, kind: number): void {
  * Returns the kind of the datagram of `length` bytes at offset `at`, or 0 if its magic or version is wrong.
  */
 export function kindOf(bytes: Uint8Array, at: number, length: number): number {
-  const ours =
-    length >= BODY_AT &&
+  const hasMagic =
+    length >= BODY_OFFSET &&
     bytes[at] === 0x73 &&
     bytes[at + 1] === 0x6b &&
     bytes[at + 2] === 0x65 &&
     bytes[at + 3] === 0x70 &&
     bytes[at + 4] === 1
-  return ours ? bytes[at + 5]! : 0
+  return hasMagic ? bytes[at + 5]! : 0
 }
 
 /** Encodes a query with a 32-bit transaction ID. */
@@ -82,13 +82,13 @@ export function encodeDiscovered(transaction: number, found: Discovered): Uint8A
   const encoded = (): Uint8Array =>
     encode({ 'announce-list': announceList, cluster, leader, 'leader-id': leaderId, members })
   let body = encoded()
-  for (; BODY_AT + body.length > DISCOVERY_QUERY_BYTES; body = encoded())
+  for (; BODY_OFFSET + body.length > DISCOVERY_QUERY_BYTES; body = encoded())
     if (announceList.length > MIN_TIERS || members.length === 0) announceList = announceList.slice(0, -1)
     else members = members.slice(0, -1)
-  const out = new Uint8Array(BODY_AT + body.length)
+  const out = new Uint8Array(BODY_OFFSET + body.length)
   writeHead(out, DISCOVERY_RESPONSE)
   new DataView(out.buffer).setUint32(HEAD_BYTES, transaction)
-  out.set(body, BODY_AT)
+  out.set(body, BODY_OFFSET)
   return out
 }
 
@@ -107,7 +107,7 @@ export function decodeDiscovered(
   bytes: Uint8Array,
 ): { readonly transaction: number; readonly found: Discovered } | null {
   if (kindOf(bytes, 0, bytes.length) !== DISCOVERY_RESPONSE) return null
-  const decoded = decode(bytes.subarray(BODY_AT), LIMITS)
+  const decoded = decode(bytes.subarray(BODY_OFFSET), LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const { value } = decoded
   const cluster = textOf(value.get('cluster'), CLUSTER)

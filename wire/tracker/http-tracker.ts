@@ -11,7 +11,7 @@ import {
   encode,
   latin1,
 } from '../bittorrent/bencode.ts'
-import { decodePeers, encodePeers, wholePeers } from '../bittorrent/compact.ts'
+import { decodePeers, encodePeers, completePeers } from '../bittorrent/compact.ts'
 import { formatIPv4, formatIPv6, parseIPv6 } from '../net/ip.ts'
 
 /** Limits for decoding a response. They easily allow 1,000 peers of each address family. */
@@ -276,9 +276,9 @@ function peersOf(members: Members, key: 'peers' | 'peers6', problems: string[]):
   if (value === undefined) return []
   if (value instanceof Uint8Array) {
     const family = key === 'peers' ? 4 : 6
-    const whole = wholePeers(value, family)
-    if (whole.length < value.length) problems.push(`"${key}" ends with a truncated peer`)
-    return decodePeers(whole, family)!
+    const completeBytes = completePeers(value, family)
+    if (completeBytes.length < value.length) problems.push(`"${key}" ends with a truncated peer`)
+    return decodePeers(completeBytes, family)!
   }
   if (key === 'peers6' || !Array.isArray(value)) problems.push(`"${key}" is not a compact peer list`)
   if (!Array.isArray(value)) return []

@@ -23,33 +23,33 @@
 //   name       the replica's name
 
 import { decode, encode } from '../bittorrent/bencode.ts'
-import { HEAD_BYTES, kindOf, listOf, NEIGHBOUR, textOf, writeHead } from './discovery.ts'
+import { HEAD_BYTES, kindOf, listOf, NEIGHBOR, textOf, writeHead } from './discovery.ts'
 import { parseIPv4, parseIPv6 } from '../net/ip.ts'
 
 const CLUSTER_BYTES = 16
-const KEY_NAME_AT = 24
-const NONCE_AT = 28
-const COUNTER_AT = 36
-const BODY_AT = 40
+const KEY_ID_OFFSET = 24
+const NONCE_OFFSET = 28
+const COUNTER_OFFSET = 36
+const BODY_OFFSET = 40
 export const SESSION_BYTES = 8
 const TAG_BYTES = 16
 /** Maximum numbers of sessions and addresses per message. */
-export const MAX_HEARD_SESSIONS = 64
+export const MAX_SEEN_SESSIONS = 64
 const MAX_ADDRESSES = 8
 
-export type Neighbour = {
+export type Neighbor = {
   readonly name: string
   readonly addresses: readonly string[]
   readonly udpPort: number
   readonly httpPort: number
 }
 
-export type NeighbourMessage = {
-  readonly neighbour: Neighbour
+export type NeighborMessage = {
+  readonly neighbor: Neighbor
   /** The session ID as 16 hex digits, like those in `heard`. */
   readonly session: string
   readonly counter: number
-  readonly heard: readonly string[]
+  readonly seenSessions: readonly string[]
 }
 
 /** An encryption key. `name` is its ID: 8 hex digits that reveal nothing about the key. */
@@ -62,26 +62,26 @@ export type SealingKey = {
 }
 
 /** Encodes and encrypts a message. `cluster` is the cluster ID as 32 hex digits. */
-export function encodeNeighbour(cluster: string, key: SealingKey, said: NeighbourMessage): Uint8Array {
-  const head = new Uint8Array(BODY_AT)
-  writeHead(head, NEIGHBOUR)
+export function encodeNeighbor(cluster: string, key: SealingKey, message: NeighborMessage): Uint8Array {
+  const head = new Uint8Array(BODY_OFFSET)
+  writeHead(head, NEIGHBOR)
   head.set(bytesOf(cluster), HEAD_BYTES)
-  head.set(bytesOf(key.name), KEY_NAME_AT)
-  head.set(bytesOf(said.session), NONCE_AT)
-  new DataView(head.buffer).setUint32(COUNTER_AT, said.counter)
-  const { name, addresses, udpPort, httpPort } = said.neighbour
-  const heard = bytesOf(said.heard.slice(0, MAX_HEARD_SESSIONS).join(''))
+  head.set(bytesOf(key.name), KEY_ID_OFFSET)
+  head.set(bytesOf(message.session), NONCE_OFFSET)
+  new DataView(head.buffer).setUint32(COUNTER_OFFSET, message.counter)
+  const { name, addresses, udpPort, httpPort } = message.neighbor
+  const seenSessions = bytesOf(message.seenSessions.slice(0, MAX_SEEN_SESSIONS).join(''))
   const body = encode({
     addresses: addresses.slice(0, MAX_ADDRESSES),
-    heard,
+    seenSessions,
     http: httpPort,
     name,
     udp: udpPort,
   })
-  const sealed = key.seal(head.subarray(NONCE_AT), head, body)
-  const out = new Uint8Array(BODY_AT + sealed.length)
+  const sealed = key.seal(head.subarray(NONCE_OFFSET), head, body)
+  const out = new Uint8Array(BODY_OFFSET + sealed.length)
   out.set(head)
-  out.set(sealed, BODY_AT)
+  out.set(sealed, BODY_OFFSET)
   return out
 }
 
@@ -89,35 +89,35 @@ export function encodeNeighbour(cluster: string, key: SealingKey, said: Neighbou
  * The decoding result. `said`: a valid message. `stranger`: from another cluster. `sealed`: malformed, or not
  * encrypted with a known key.
  */
-export type DecodedNeighbour =
-  | { readonly kind: 'said'; readonly said: NeighbourMessage }
-  | { readonly kind: 'stranger'; readonly cluster: string }
-  | { readonly kind: 'sealed' }
+export type DecodedNeighbor =
+  | { readonly kind: 'message'; readonly message: NeighborMessage }
+  | { readonly kind: 'other-cluster'; readonly cluster: string }
+  | { readonly kind: 'invalid' }
 
 const LIMITS = { depth: 3, bytes: 1500, values: 100 }
 const NAME = /^[\w.-]{1,63}$/
 
-export function decodeNeighbour(
+export function decodeNeighbor(
   bytes: Uint8Array,
   cluster: string,
   keys: readonly SealingKey[],
-): DecodedNeighbour {
-  if (kindOf(bytes, 0, bytes.length) !== NEIGHBOUR || bytes.length < BODY_AT + TAG_BYTES)
-    return { kind: 'sealed' }
+): DecodedNeighbor {
+  if (kindOf(bytes, 0, bytes.length) !== NEIGHBOR || bytes.length < BODY_OFFSET + TAG_BYTES)
+    return { kind: 'invalid' }
   const from = hex(bytes, HEAD_BYTES, CLUSTER_BYTES)
-  if (from !== cluster) return { kind: 'stranger', cluster: from }
-  const named = hex(bytes, KEY_NAME_AT, NONCE_AT - KEY_NAME_AT)
-  const key = keys.find(({ name }) => name === named)
-  const head = bytes.subarray(0, BODY_AT)
-  const body = key?.open(bytes.subarray(NONCE_AT, BODY_AT), head, bytes.subarray(BODY_AT)) ?? null
-  const neighbour = body === null ? null : readBody(body)
-  if (neighbour === null) return { kind: 'sealed' }
-  const session = hex(bytes, NONCE_AT, SESSION_BYTES)
-  const counter = new DataView(bytes.buffer, bytes.byteOffset).getUint32(COUNTER_AT)
-  return { kind: 'said', said: { ...neighbour, session, counter } }
+  if (from !== cluster) return { kind: 'other-cluster', cluster: from }
+  const keyId = hex(bytes, KEY_ID_OFFSET, NONCE_OFFSET - KEY_ID_OFFSET)
+  const key = keys.find(({ name }) => name === keyId)
+  const head = bytes.subarray(0, BODY_OFFSET)
+  const body = key?.open(bytes.subarray(NONCE_OFFSET, BODY_OFFSET), head, bytes.subarray(BODY_OFFSET)) ?? null
+  const neighbor = body === null ? null : readBody(body)
+  if (neighbor === null) return { kind: 'invalid' }
+  const session = hex(bytes, NONCE_OFFSET, SESSION_BYTES)
+  const counter = new DataView(bytes.buffer, bytes.byteOffset).getUint32(COUNTER_OFFSET)
+  return { kind: 'message', message: { ...neighbor, session, counter } }
 }
 
-function readBody(body: Uint8Array): Pick<NeighbourMessage, 'neighbour' | 'heard'> | null {
+function readBody(body: Uint8Array): Pick<NeighborMessage, 'neighbor' | 'seenSessions'> | null {
   const decoded = decode(body, LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const { value } = decoded
@@ -133,7 +133,7 @@ function readBody(body: Uint8Array): Pick<NeighbourMessage, 'neighbour' | 'heard
   const sessions = Array.from({ length: heard.length / SESSION_BYTES }, (_, i) =>
     hex(heard, i * SESSION_BYTES, SESSION_BYTES),
   )
-  return { neighbour: { name, addresses, udpPort, httpPort }, heard: sessions }
+  return { neighbor: { name, addresses, udpPort, httpPort }, seenSessions: sessions }
 }
 
 const isPort = (value: unknown): value is number => typeof value === 'number' && value >= 0 && value <= 65_535

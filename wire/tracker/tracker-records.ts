@@ -4,7 +4,7 @@
 
 export type TrackerPort = { readonly protocol: 'UDP' | 'TCP'; readonly port: number }
 
-const WORD = /^(UDP|TCP):([1-9]\d{0,4})$/
+const PORT_ENTRY = /^(UDP|TCP):([1-9]\d{0,4})$/
 const MAX_PORT = 65_535
 /** Maximum number of entries per host. Further ones are ignored. */
 const MAX_ENTRIES = 16
@@ -14,7 +14,7 @@ export function readTrackerRecord(records: readonly string[]): readonly TrackerP
   const words = records.map((record) => record.split(' ')).find(([first]) => first === 'BITTORRENT')
   if (words === undefined) return null
   return words
-    .map((word) => WORD.exec(word))
+    .map((word) => PORT_ENTRY.exec(word))
     .filter((found) => found !== null && Number(found[2]) <= MAX_PORT)
     .slice(0, MAX_ENTRIES)
     .map((found) => ({ protocol: found![1] as TrackerPort['protocol'], port: Number(found![2]) }))
@@ -35,8 +35,8 @@ export function applyTrackerRecord(url: string, ports: readonly TrackerPort[] | 
   if (ports === null || parsed === null || parsed.hostname === '') return [url]
   const { protocol, username, password, hostname, pathname, search } = parsed
   const port = Number(parsed.port) || (protocol === 'https:' ? 443 : 80)
-  const own = protocol === 'udp:' ? 'UDP' : 'TCP'
-  if (ports.some((one) => one.protocol === own && one.port === port)) return [url]
+  const urlProtocol = protocol === 'udp:' ? 'UDP' : 'TCP'
+  if (ports.some((one) => one.protocol === urlProtocol && one.port === port)) return [url]
   const user = username === '' ? '' : `${username}:${password}@`
   const path = (/^\/?$/.test(pathname) ? '/announce' : pathname) + search
   return ports

@@ -15,7 +15,7 @@
 //   scrape    0 action 4, 4 transaction_id 4, 8 (seeders 4, completed 4, leechers 4) each
 //   error     0 action 4, 4 transaction_id 4, 8 message
 
-import { decodePeers, encodePeers, type Peer, wholePeers } from '../bittorrent/compact.ts'
+import { decodePeers, encodePeers, type Peer, completePeers } from '../bittorrent/compact.ts'
 
 export const CONNECT = 0
 export const ANNOUNCE = 1
@@ -316,7 +316,7 @@ export function decodeUdpResponse(
     case ANNOUNCE: {
       if (bytes.length < ANNOUNCE_RESPONSE_BYTES) return failure('too short')
       const list = bytes.subarray(ANNOUNCE_RESPONSE_BYTES)
-      const peers = decodePeers(lenient ? wholePeers(list, family) : list, family)
+      const peers = decodePeers(lenient ? completePeers(list, family) : list, family)
       if (peers === null) return failure('bad length')
       return {
         kind: 'announce',

@@ -40,11 +40,11 @@ test('treats left=0 as a seeder and an unknown `left` as a leecher', () => {
 })
 
 test('accepts at most ten offers and drops invalid ones', () => {
-  const bad = [null, {}, { ...offer(1), offer_id: 5 }, { ...offer(1), offer: { type: 'answer', sdp: 'x' } }]
+  const invalid = [null, {}, { ...offer(1), offer_id: 5 }, { ...offer(1), offer: { type: 'answer', sdp: 'x' } }]
   const many = Array.from({ length: 30 }, (_, i) => offer(i))
   const offersOf = (offers: unknown): number =>
     (read({ ...announce, offers }) as unknown as { offers: [] }).offers.length
-  assert.deepEqual([offersOf(bad), offersOf(many), offersOf('x')], [0, MAX_OFFERS, 0])
+  assert.deepEqual([offersOf(invalid), offersOf(many), offersOf('x')], [0, MAX_OFFERS, 0])
 })
 
 test('parses a WebRTC answer and requires its recipient', () => {
@@ -58,8 +58,8 @@ test('parses a WebRTC answer and requires its recipient', () => {
     ...{ kind: 'answer', infoHash: HASH, peerId: PEER, to: 'p'.repeat(20), offer: { id: 'o', sdp: 'v=0' } },
   })
   const { to_peer_id, ...withoutRecipient } = answer
-  assert.equal(read(withoutRecipient).kind, 'fault')
-  assert.equal(read({ ...answer, answer: 'x' }).kind, 'fault')
+  assert.equal(read(withoutRecipient).kind, 'error')
+  assert.equal(read({ ...answer, answer: 'x' }).kind, 'error')
 })
 
 test('parses a scrape of one or several torrents', () => {
@@ -69,7 +69,7 @@ test('parses a scrape of one or several torrents', () => {
     ...{ kind: 'scrape', infoHashes: [HASH, other] },
   })
   for (const info_hash of [undefined, [], [HASH, 5], Array(300).fill(HASH)])
-    assert.equal(read({ action: 'scrape', info_hash }).kind, 'fault')
+    assert.equal(read({ action: 'scrape', info_hash }).kind, 'error')
 })
 
 test('reports an invalid message with its action and infohash where known', () => {
@@ -82,9 +82,9 @@ test('reports an invalid message with its action and infohash where known', () =
     [JSON.stringify({ ...announce, peer_id: 7 }), 'announce', HASH],
   ] as const
   for (const [text, action, infoHash] of invalid) {
-    const fault = readWebRequest(text)
-    assert(fault.kind === 'fault' && fault.sentence !== '')
-    assert.deepEqual([fault.action, fault.infoHash], [action, infoHash], text)
+    const error = readWebRequest(text)
+    assert(error.kind === 'error' && error.reason !== '')
+    assert.deepEqual([error.action, error.infoHash], [action, infoHash], text)
   }
 })
 

@@ -46,8 +46,8 @@ export type WebRequest =
  * to its request.
  */
 export type WebRequestError = {
-  readonly kind: 'fault'
-  readonly sentence: string
+  readonly kind: 'error'
+  readonly reason: string
   readonly action: string
   readonly infoHash: string
 }
@@ -73,9 +73,9 @@ export function readWebRequest(text: string): WebRequest | WebRequestError {
     : answerOf(fields, infoHash, peerId)
 }
 
-const requestError = (sentence: string, action = '', infoHash = ''): WebRequestError => ({
-  kind: 'fault',
-  sentence,
+const requestError = (reason: string, action = '', infoHash = ''): WebRequestError => ({
+  kind: 'error',
+  reason,
   action,
   infoHash,
 })
@@ -87,7 +87,7 @@ const isHash = (value: unknown): value is string =>
 function announceOf(fields: Fields, infoHash: string, peerId: string): WebRequest {
   const { event, left, offers, numwant, downloaded, uploaded } = fields
   const known = event === 'started' || event === 'stopped' || event === 'completed'
-  const given = Array.isArray(offers) ? offers : []
+  const offerList = Array.isArray(offers) ? offers : []
   const maxOffers = Math.min(MAX_OFFERS, typeof numwant === 'number' && numwant >= 0 ? numwant : MAX_OFFERS)
   return {
     ...{ kind: 'announce', infoHash, peerId },
@@ -96,7 +96,7 @@ function announceOf(fields: Fields, infoHash: string, peerId: string): WebReques
     seeder: (typeof left === 'number' || typeof left === 'string') && left !== '' && Number(left) === 0,
     downloadedBytes: bytesOf(downloaded),
     uploadedBytes: bytesOf(uploaded),
-    offers: given.slice(0, maxOffers).flatMap((each: unknown) => {
+    offers: offerList.slice(0, maxOffers).flatMap((each: unknown) => {
       const { offer, offer_id } = (each ?? {}) as Fields
       return offerOf(offer, 'offer', offer_id) ?? []
     }),
@@ -122,8 +122,8 @@ function answerOf(fields: Fields, infoHash: string, peerId: string): WebRequest 
   return { kind: 'answer', infoHash, peerId, to, offer }
 }
 
-function scrapeOf({ info_hash: named }: Fields): WebRequest | WebRequestError {
-  const infoHashes: unknown[] = Array.isArray(named) ? named : [named]
+function scrapeOf({ info_hash: requested }: Fields): WebRequest | WebRequestError {
+  const infoHashes: unknown[] = Array.isArray(requested) ? requested : [requested]
   if (infoHashes.length === 0 || !infoHashes.every(isHash))
     return requestError('info_hash must be a 20-byte string or a list of them', 'scrape')
   if (infoHashes.length > MAX_WEB_SCRAPE_HASHES)

@@ -38,7 +38,7 @@ export class Access {
    * allowed. An unknown host name indicates DNS rebinding, which is not possible with an IP address.
    * `Origin`, if present, must match `Host`.
    */
-  strange(host: string | undefined, origin: string | undefined): string | null {
+  checkOrigin(host: string | undefined, origin: string | undefined): string | null {
     const hostUrl = URL.parse(`http://${host ?? ''}`)
     if (hostUrl === null || !this.isAllowedHost(hostUrl.hostname))
       return `host name "${host ?? ''}" is not allowed: use an IP address or localhost, or add the name to --control-names`
@@ -55,40 +55,40 @@ export class Access {
    * Authenticates a WebSocket by its `Sec-WebSocket-Protocol` header, which must list `expectedProtocol`
    * followed by the token. Returns null if the header is malformed or the token is unknown.
    */
-  holder(protocols: string | undefined, expectedProtocol = PROTOCOL): Principal | null {
+  authenticateWebSocket(protocols: string | undefined, expectedProtocol = PROTOCOL): Principal | null {
     const [first, second = '', ...more] = (protocols ?? '').split(',').map((one) => one.trim())
     const prefix = tokenProtocol('')
     if (first !== expectedProtocol || more.length > 0 || !second.startsWith(prefix)) return null
-    return this.holderOf(second.slice(prefix.length))
+    return this.principalOf(second.slice(prefix.length))
   }
 
   /** Authenticates a request by its `Authorization: Bearer` header. Returns null if the token is unknown. */
-  bearer(authorization: string | undefined): Principal | null {
-    return this.holderOf(/^Bearer +(\S+)$/i.exec(authorization ?? '')?.[1] ?? '')
+  authenticateBearer(authorization: string | undefined): Principal | null {
+    return this.principalOf(/^Bearer +(\S+)$/i.exec(authorization ?? '')?.[1] ?? '')
   }
 
-  private holderOf(token: string): Principal | null {
+  private principalOf(token: string): Principal | null {
     return secretsEqual(token, this.token) ? LOCAL_USER : this.devices.find(token)
   }
 
   /** Returns the signature for a media URL and its expiry time in Unix milliseconds. */
   signMedia(
     { infoHash, file }: MediaFileRef,
-    holder: Principal,
+    principal: Principal,
     nowMs: number,
   ): { signature: string; expiresAt: number } {
     const expiresAt = nowMs + MEDIA_URL_TTL_MS
-    return { signature: this.signature({ infoHash, file }, expiresAt, holder), expiresAt }
+    return { signature: this.signature({ infoHash, file }, expiresAt, principal), expiresAt }
   }
 
   /**
    * Verifies a media signature and returns the user or device it was issued to. Returns null if it is invalid
    * or expired, or if the device has been revoked.
    */
-  signedFor(fileRef: MediaFileRef, expiresAt: number, signature: string, nowMs: number): Principal | null {
+  verifyMediaSignature(fileRef: MediaFileRef, expiresAt: number, signature: string, nowMs: number): Principal | null {
     if (nowMs >= expiresAt) return null
-    for (const holder of [LOCAL_USER, ...this.devices.holders()])
-      if (secretsEqual(signature, this.signature(fileRef, expiresAt, holder))) return holder
+    for (const principal of [LOCAL_USER, ...this.devices.principals()])
+      if (secretsEqual(signature, this.signature(fileRef, expiresAt, principal))) return principal
     return null
   }
 

@@ -33,42 +33,42 @@ export type Principal = {
 }
 
 export type DevicesOptions = {
-  readonly known: readonly StoredDevice[]
+  readonly stored: readonly StoredDevice[]
   /** Persists the devices. Resolves once they are on disk, or rejects with a command error. */
   readonly save: (devices: readonly StoredDevice[]) => Promise<void>
   /** Logs a pairing or revocation. */
-  readonly note: (device: string, what: 'paired' | 'revoked') => void
+  readonly onChange: (device: string, change: 'paired' | 'revoked') => void
 }
 
 class Device implements Principal {
-  kept: StoredDevice
+  stored: StoredDevice
   connections = 0
   savedAt: number
-  readonly ending = new AbortController()
+  readonly revocation = new AbortController()
 
-  constructor(kept: StoredDevice) {
-    this.kept = kept
-    this.savedAt = kept.seenAt
+  constructor(stored: StoredDevice) {
+    this.stored = stored
+    this.savedAt = stored.seenAt
   }
 
   get device(): string {
-    return this.kept.name
+    return this.stored.name
   }
 
   get revoked(): AbortSignal {
-    return this.ending.signal
+    return this.revocation.signal
   }
 }
 
 export class Devices {
-  private readonly o: DevicesOptions
+  private readonly options: DevicesOptions
   private readonly pairing = new Pairing()
   /** Keyed by device name. */
   private readonly devices: Map<string, Device>
 
   constructor(options: DevicesOptions) {
-    this.o = options
-    this.devices = new Map(options.known.map((kept) => [kept.name, new Device(kept)]))
+    this.options = options
+    this.devices = new Map(options.stored.map((stored) => [stored.name, new Device(stored)]))
   }
 
   /** Returns the device that has this token, or null if there is none. */
@@ -76,23 +76,23 @@ export class Devices {
     return this.findByToken(token)
   }
 
-  *holders(): Iterable<Principal> {
+  *principals(): Iterable<Principal> {
     yield* this.devices.values()
   }
 
   /** Issues a pairing code on behalf of the given user or device. */
-  begin({ device }: Principal, nowMs: number): { readonly code: string; readonly expiresAt: number } {
-    const { code, expiresAt } = this.pairing.begin(device, nowMs)
+  issueCode({ device }: Principal, nowMs: number): { readonly code: string; readonly expiresAt: number } {
+    const { code, expiresAt } = this.pairing.issueCode(device, nowMs)
     return { code, expiresAt }
   }
 
   /** See `Pairing.offered`. */
-  offered(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
-    return this.pairing.offered(nowMs)
+  currentCode(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
+    return this.pairing.currentCode(nowMs)
   }
 
   /** Counts a failed pairing attempt and returns the reason to report. */
-  missed(nowMs: number): PairingRefusal {
+  recordFailedAttempt(nowMs: number): PairingRefusal {
     const result = this.pairing.redeem('', nowMs)
     return typeof result === 'string' ? result : 'wrong'
   }
@@ -112,12 +112,12 @@ export class Devices {
         `${MAX_DEVICES} devices are paired, which is the limit; revoke one first`,
       )
     const newToken = randomBytes(32).toString('base64url')
-    const free = this.freeName(name || 'Device')
+    const free = this.unusedName(name || 'Device')
     const device = new Device({
       ...{
         name: free,
         tokenHash: secretHash(newToken),
-        pairedBy: redeemed.by,
+        pairedBy: redeemed.issuedBy,
         pairedAt: nowMs,
         seenAt: nowMs,
       },
@@ -129,19 +129,19 @@ export class Devices {
       this.devices.delete(free)
       throw error
     }
-    this.o.note(free, 'paired')
+    this.options.onChange(free, 'paired')
     return { token: newToken, name: free }
   }
 
   /** Records a new connection. Returns a function to call when the connection closes. */
-  connected(principal: Principal, now: () => number): () => void {
+  trackConnection(principal: Principal, now: () => number): () => void {
     if (!(principal instanceof Device)) return () => {}
     const seen = (change: number): void => {
       principal.connections += change
-      principal.kept = { ...principal.kept, seenAt: now() }
-      if (principal.kept.seenAt - principal.savedAt < LAST_SEEN_SAVE_INTERVAL_MS || principal.revoked.aborted)
+      principal.stored = { ...principal.stored, seenAt: now() }
+      if (principal.stored.seenAt - principal.savedAt < LAST_SEEN_SAVE_INTERVAL_MS || principal.revoked.aborted)
         return
-      principal.savedAt = principal.kept.seenAt
+      principal.savedAt = principal.stored.seenAt
       // On failure the time stays in memory and is written by the next save.
       this.save().catch(() => {})
     }
@@ -151,8 +151,8 @@ export class Devices {
 
   rows(caller: Principal): DeviceRow[] {
     return [...this.devices.values()].map((device) => {
-      const { name, pairedBy, pairedAt, seenAt } = device.kept
-      return { name, pairedBy, pairedAt, seenAt, connected: device.connections > 0, own: device === caller }
+      const { name, pairedBy, pairedAt, seenAt } = device.stored
+      return { name, pairedBy, pairedAt, seenAt, connected: device.connections > 0, current: device === caller }
     })
   }
 
@@ -164,14 +164,14 @@ export class Devices {
     if (!this.devices.has(name)) throw new CommandError('unknown', `unknown device ${name}`)
     const revokedNames = [name]
     for (const each of revokedNames) {
-      for (const { kept } of this.devices.values()) if (kept.pairedBy === each) revokedNames.push(kept.name)
-      this.pairing.forget(each)
+      for (const { stored } of this.devices.values()) if (stored.pairedBy === each) revokedNames.push(stored.name)
+      this.pairing.invalidateIssuedBy(each)
     }
     for (const each of revokedNames) {
       const device = this.devices.get(each)!
       this.devices.delete(each)
-      device.ending.abort()
-      this.o.note(each, 'revoked')
+      device.revocation.abort()
+      this.options.onChange(each, 'revoked')
     }
     await this.save()
     return revokedNames
@@ -179,14 +179,14 @@ export class Devices {
 
   private findByToken(token: string): Device | null {
     const hash = secretHash(token)
-    return [...this.devices.values()].find(({ kept }) => kept.tokenHash === hash) ?? null
+    return [...this.devices.values()].find(({ stored }) => stored.tokenHash === hash) ?? null
   }
 
   private save(): Promise<void> {
-    return this.o.save([...this.devices.values()].map(({ kept }) => kept))
+    return this.options.save([...this.devices.values()].map(({ stored }) => stored))
   }
 
-  private freeName(wanted: string): string {
+  private unusedName(wanted: string): string {
     for (let number = 1; ; number++) {
       const name = number === 1 ? wanted : `${wanted} ${number}`
       if (!this.devices.has(name)) return name

@@ -11,53 +11,53 @@ export const PAIRING_CODE_TTL_MS = 2 * 60_000
 const MAX_ATTEMPTS = 5
 
 /** `by` is the device that requested the code, or null for the local user. */
-type Offer = { readonly code: string; readonly by: string | null; readonly expiresAt: number }
+type Offer = { readonly code: string; readonly issuedBy: string | null; readonly expiresAt: number }
 
 export class Pairing {
   private offer: Offer | null = null
-  private tries = 0
+  private attempts = 0
   private used = false
 
   /** Issues a new code and invalidates the previous one. `expiresAt` is in Unix milliseconds. */
-  begin(by: string | null, nowMs: number): Offer {
+  issueCode(issuedBy: string | null, nowMs: number): Offer {
     this.offer = {
       code: pairingCode(randomBytes(CODE_CHARACTERS)),
-      by,
+      issuedBy,
       expiresAt: nowMs + PAIRING_CODE_TTL_MS,
     }
-    this.tries = 0
+    this.attempts = 0
     this.used = false
     return this.offer
   }
 
-  redeem(input: string, nowMs: number): { readonly by: string | null } | PairingRefusal {
+  redeem(input: string, nowMs: number): { readonly issuedBy: string | null } | PairingRefusal {
     const { offer } = this
     if (offer === null) return 'wrong'
-    if (this.tries >= MAX_ATTEMPTS) return 'tries'
+    if (this.attempts >= MAX_ATTEMPTS) return 'tries'
     if (!secretsEqual(readPairingCode(input) ?? '', offer.code)) {
-      this.tries++
+      this.attempts++
       return 'wrong'
     }
     if (this.used) return 'used'
     if (nowMs >= offer.expiresAt) return 'late'
     this.used = true
-    return { by: offer.by }
+    return { issuedBy: offer.issuedBy }
   }
 
   /**
    * Returns the currently valid code, or the reason why there is none. Used for CPace, where the client
    * proves that it knows the code without sending it.
    */
-  offered(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
+  currentCode(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
     const { offer } = this
     if (offer === null) return { refused: 'wrong' }
-    if (this.tries >= MAX_ATTEMPTS) return { refused: 'tries' }
+    if (this.attempts >= MAX_ATTEMPTS) return { refused: 'tries' }
     if (this.used) return { refused: 'used' }
     return nowMs >= offer.expiresAt ? { refused: 'late' } : { code: offer.code }
   }
 
   /** Invalidates the current code if the given device issued it. Called when that device is revoked. */
-  forget(by: string): void {
-    if (this.offer?.by === by) this.offer = null
+  invalidateIssuedBy(issuedBy: string): void {
+    if (this.offer?.issuedBy === issuedBy) this.offer = null
   }
 }

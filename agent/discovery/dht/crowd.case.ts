@@ -24,8 +24,8 @@ type SimHost = Endpoint & { receive(bytes: Uint8Array, from: Endpoint): void }
 export class World {
   readonly clock = new VirtualClock()
   readonly random: Random
-  readonly places = new Map<string, SimHost>()
-  longest = 0
+  readonly hosts = new Map<string, SimHost>()
+  maxDatagramBytes = 0
   datagrams = 0
 
   constructor(seed: number) {
@@ -40,9 +40,9 @@ export class World {
 
   send(from: Endpoint, to: Endpoint, bytes: Uint8Array): void {
     this.datagrams++
-    this.longest = Math.max(this.longest, bytes.length)
+    this.maxDatagramBytes = Math.max(this.maxDatagramBytes, bytes.length)
     if (this.random.chance(LOSS)) return
-    this.clock.after(10 + this.random.exponential(60), () => this.places.get(keyOf(to))?.receive(bytes, from))
+    this.clock.after(10 + this.random.exponential(60), () => this.hosts.get(keyOf(to))?.receive(bytes, from))
   }
 
   /**
@@ -61,16 +61,16 @@ export class World {
       },
       this.clock.now(),
     )
-    this.places.set(keyOf(at), {
+    this.hosts.set(keyOf(at), {
       ...at,
       receive: (bytes, from) => node.receive(bytes, from, this.clock.now()),
     })
-    let enterAt = 0
+    let bootstrapEndpoint = 0
     const tick = (): void => {
-      if (!this.places.has(keyOf(at))) return
-      if (bootstrap !== null && node.lonely && this.clock.now() >= enterAt) {
-        node.enter([bootstrap], this.clock.now())
-        enterAt = this.clock.now() + 5000
+      if (!this.hosts.has(keyOf(at))) return
+      if (bootstrap !== null && node.needsBootstrap && this.clock.now() >= bootstrapEndpoint) {
+        node.bootstrap([bootstrap], this.clock.now())
+        bootstrapEndpoint = this.clock.now() + 5000
       }
       node.tick(this.clock.now())
       this.clock.after(node.busy ? 200 : 1000, tick)
@@ -80,13 +80,13 @@ export class World {
   }
 
   leave(at: Endpoint): void {
-    this.places.delete(keyOf(at))
+    this.hosts.delete(keyOf(at))
   }
 
   /**
    * Adds Sybil nodes next to each target. They respond to every query with other Sybil nodes and fake peers.
    */
-  lie(targets: readonly Uint8Array[], known: readonly NodeInfo[]): NodeInfo[] {
+  addSybilNodes(targets: readonly Uint8Array[], known: readonly NodeInfo[]): NodeInfo[] {
     const sybils = targets.flatMap((target) =>
       Array.from({ length: 2 * K }, () => {
         const id = target.slice()
@@ -95,7 +95,7 @@ export class World {
       }),
     )
     for (const sybil of sybils)
-      this.places.set(keyOf(sybil), {
+      this.hosts.set(keyOf(sybil), {
         ...sybil,
         receive: (bytes, from) => {
           const query = decodeDht(bytes)
@@ -128,7 +128,7 @@ export function search(world: World, node: Node, infoHash: Uint8Array, port: num
     {
       infoHash,
       port,
-      wanted: () => true,
+      isWanted: () => true,
       onPeers: (peers) => {
         for (const peer of peers) outcome.found.add(keyOf(peer))
       },
@@ -156,7 +156,7 @@ export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, to
   }
   clock.advance(MINUTE)
   const torrents = Array.from({ length: torrentsCount }, () => random.bytes(20))
-  world.lie(
+  world.addSybilNodes(
     torrents,
     nodes.map(({ node, at }) => ({ id: node.id, ...at })),
   )
@@ -169,8 +169,8 @@ export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, to
   for (const { outcome } of seeders) assert.ok(outcome.ended && outcome.announced >= K / 2, `seed ${seed}`)
   // A fifth of the nodes leave silently and are replaced.
   for (let i = 0; i < nodesCount / 5; i++) {
-    const [gone] = nodes.splice(1 + random.below(nodes.length - 1), 1)
-    if (!seeders.some(({ seeder }) => seeder === gone)) world.leave(gone!.at)
+    const [departed] = nodes.splice(1 + random.below(nodes.length - 1), 1)
+    if (!seeders.some(({ seeder }) => seeder === departed)) world.leave(departed!.at)
     nodes.push(world.join(first.at))
   }
   clock.advance(10 * MINUTE)
@@ -184,5 +184,5 @@ export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, to
       const { address } = seeder.at
       assert.ok(searcher === seeder || outcome.found.has(`${address}|7000`), `seed ${seed}: not found`)
     }
-  assert.ok(world.longest <= MAX_DHT_DATAGRAM_BYTES, `a datagram of ${world.longest} bytes`)
+  assert.ok(world.maxDatagramBytes <= MAX_DHT_DATAGRAM_BYTES, `a datagram of ${world.maxDatagramBytes} bytes`)
 }

@@ -32,12 +32,12 @@ for (const [host, bracketed] of [
     ]
     const found = Promise.withResolvers<unknown>()
     const torrent = { infoHash: randomBytes(20), trackersFail: false }
-    one.follow({ ...torrent, port: 7000, onPeers: () => {} })
+    one.subscribe({ ...torrent, port: 7000, onPeers: () => {} })
     // The results may include the searching node itself.
     const onPeers = (peers: readonly Candidate[]): void => {
       const peer = peers.find(({ port }) => port === 7000)
       if (peer !== undefined) found.resolve(peer)
     }
-    other.follow({ ...torrent, port: 7001, onPeers })
+    other.subscribe({ ...torrent, port: 7001, onPeers })
     assert.deepEqual(await found.promise, { address: host, port: 7000 })
   })

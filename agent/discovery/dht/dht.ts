@@ -46,13 +46,13 @@ type OnPeers = (peers: Endpoint[]) => void
 
 /** Handle for a torrent that is periodically looked up and announced. */
 export type DhtSubscription = {
-  trackersFail(yes: boolean): void
+  trackersFail(failing: boolean): void
   stop(): void
 }
 
 export type Dht = {
   readonly port: number
-  follow(torrent: {
+  subscribe(torrent: {
     readonly infoHash: Uint8Array
     readonly port: number
     /** True if the torrent's trackers are failing or it has none. */
@@ -104,7 +104,7 @@ function canonicalIPv6(text: string): string | null {
 class RunningDht implements Dht {
   readonly port: number
   private readonly options: DhtOptions
-  private readonly open: readonly FamilyNode[]
+  private readonly familyNodes: readonly FamilyNode[]
   private readonly schedule: Schedule
   private timer: NodeJS.Timeout | undefined
   private bootstrapAt: number
@@ -114,13 +114,13 @@ class RunningDht implements Dht {
   constructor(options: DhtOptions, port: number, open: readonly FamilyNode[]) {
     this.options = options
     this.port = port
-    this.open = open
+    this.familyNodes = open
     this.schedule = new Schedule(options.mode)
     const now = performance.now()
     let known = 0
     for (const { family, node } of open) {
       const { nodes } = readSaved(options.saved, family)
-      node.recall(nodes, now)
+      node.pingSavedNodes(nodes, now)
       known += nodes.length
     }
     // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
@@ -130,31 +130,31 @@ class RunningDht implements Dht {
 
   private tick(): void {
     const now = performance.now()
-    for (const { node } of this.open) node.tick(now)
-    if (now >= this.bootstrapAt) void this.bootstrapNodes(now)
+    for (const { node } of this.familyNodes) node.tick(now)
+    if (now >= this.bootstrapAt) void this.bootstrapIfNeeded(now)
     // With an empty routing table, a lookup would end immediately and push the next attempt far back.
-    const alone = this.open.every(({ node }) => node.size === 0)
-    while (!alone) {
+    const hasNoNodes = this.familyNodes.every(({ node }) => node.size === 0)
+    while (!hasNoNodes) {
       const torrent = this.schedule.next(now)
       if (torrent === null) break
       void this.announce(torrent)
     }
-    const busy = (alone && this.schedule.size > 0) || this.open.some(({ node }) => node.busy)
+    const busy = (hasNoNodes && this.schedule.size > 0) || this.familyNodes.some(({ node }) => node.busy)
     clearTimeout(this.timer)
     if (!this.closed) this.timer = setTimeout(() => this.tick(), busy ? BUSY_TICK_MS : IDLE_TICK_MS)
   }
 
   /** Queries the bootstrap nodes for each address family that knows too few nodes. */
-  private async bootstrapNodes(now: number): Promise<void> {
-    const lonely = this.open.filter(({ node }) => node.lonely)
+  private async bootstrapIfNeeded(now: number): Promise<void> {
+    const toBootstrap = this.familyNodes.filter(({ node }) => node.needsBootstrap)
     this.bootstrapAt = now + this.bootstrapRetryMs
     this.bootstrapRetryMs =
-      lonely.length === 0 ? BOOTSTRAP_RETRY_MS : Math.min(this.bootstrapRetryMs * 2, MAX_BOOTSTRAP_RETRY_MS)
-    if (lonely.length === 0) return
+      toBootstrap.length === 0 ? BOOTSTRAP_RETRY_MS : Math.min(this.bootstrapRetryMs * 2, MAX_BOOTSTRAP_RETRY_MS)
+    if (toBootstrap.length === 0) return
     const found = await Promise.all(this.options.bootstrap.map(resolve))
     if (this.closed) return
-    for (const { family, node } of lonely)
-      node.enter(
+    for (const { family, node } of toBootstrap)
+      node.bootstrap(
         found.flat().filter(({ address }) => address.includes(':') === (family === 6)),
         performance.now(),
       )
@@ -163,28 +163,28 @@ class RunningDht implements Dht {
   private async announce(torrent: ScheduledTorrent): Promise<void> {
     const { infoHash, port } = torrent
     let peers = 0
-    const wanted = () => this.schedule.wants(torrent)
+    const isWanted = () => this.schedule.needsLookups(torrent)
     const onPeers = (found: Endpoint[]): void => {
       peers += found.length
-      if (wanted()) torrent.onPeers(found)
+      if (isWanted()) torrent.onPeers(found)
     }
-    const searches = this.open.map(
+    const searches = this.familyNodes.map(
       ({ node }) =>
         new Promise<number>((onEnd) =>
-          node.search({ infoHash, port, wanted, onPeers, onEnd }, performance.now()),
+          node.search({ infoHash, port, isWanted, onPeers, onEnd }, performance.now()),
         ),
     )
     await Promise.all(searches)
-    this.schedule.ended(torrent, peers, performance.now(), Math.random())
+    this.schedule.onLookupEnd(torrent, peers, performance.now(), Math.random())
   }
 
-  follow(torrent: Parameters<Dht['follow']>[0]): DhtSubscription {
+  subscribe(torrent: Parameters<Dht['subscribe']>[0]): DhtSubscription {
     const followed = this.schedule.add(torrent)
     this.scheduleTick()
     return {
-      trackersFail: (yes) => {
-        followed.trackersFail = yes
-        if (yes) this.scheduleTick()
+      trackersFail: (failing) => {
+        followed.trackersFail = failing
+        if (failing) this.scheduleTick()
       },
       stop: () => this.schedule.remove(followed),
     }
@@ -200,32 +200,32 @@ class RunningDht implements Dht {
   addNode(address: string, port: number): void {
     if (this.closed) return
     const family = address.includes(':') ? 6 : 4
-    this.open.find((one) => one.family === family)?.node.addNode({ address, port }, performance.now())
+    this.familyNodes.find((one) => one.family === family)?.node.addNode({ address, port }, performance.now())
   }
 
   view(): DhtView {
     const now = performance.now()
-    const of = (family: Family): NodeView | null => {
-      const node = this.open.find((one) => one.family === family)?.node
+    const viewOf = (family: Family): NodeView | null => {
+      const node = this.familyNodes.find((one) => one.family === family)?.node
       return node === undefined ? null : { ...node.view(now), counters: { ...node.counters } }
     }
-    return { torrents: this.schedule.size, 4: of(4), 6: of(6) }
+    return { torrents: this.schedule.size, 4: viewOf(4), 6: viewOf(6) }
   }
 
   save(): Uint8Array {
     const now = performance.now()
-    const of = (family: Family) => {
-      const node = this.open.find((one) => one.family === family)?.node
-      return node === undefined ? null : { id: node.id, nodes: node.near(node.id, MAX_SAVED_NODES, now) }
+    const viewOf = (family: Family) => {
+      const node = this.familyNodes.find((one) => one.family === family)?.node
+      return node === undefined ? null : { id: node.id, nodes: node.closestNodes(node.id, MAX_SAVED_NODES, now) }
     }
-    return writeSaved({ 4: of(4), 6: of(6) })
+    return writeSaved({ 4: viewOf(4), 6: viewOf(6) })
   }
 
   async close(): Promise<void> {
     this.closed = true
     clearTimeout(this.timer)
-    for (const { node } of this.open) node.close()
-    await Promise.all(this.open.map(({ socket }) => new Promise<void>((done) => socket.close(done))))
+    for (const { node } of this.familyNodes) node.close()
+    await Promise.all(this.familyNodes.map(({ socket }) => new Promise<void>((done) => socket.close(done))))
   }
 }
 
@@ -259,8 +259,8 @@ async function bind({
           warn(`cannot start the DHT on IPv${family}: ${(error as Error).message}`)
       }
     }
-    const again = port === 0 && isAddressInUse(lastError)
-    if (sockets.length > 0 && !again) return { sockets, port: bound }
+    const shouldRetry = port === 0 && isAddressInUse(lastError)
+    if (sockets.length > 0 && !shouldRetry) return { sockets, port: bound }
     for (const { socket } of sockets) socket.close()
   }
   throw new Error(`cannot start the DHT on port ${port}: ${(lastError as Error).message}`, {

@@ -6,12 +6,12 @@ import { isUnicast } from './node-id.ts'
 const MAX_VOTERS = 24
 const MIN_VOTES = 8
 
-export class OwnAddress {
+export class ExternalAddressVotes {
   /** The latest vote of each subnet, oldest first. */
   private readonly votes = new Map<string, string>()
 
   /** Records a vote. Returns the address if it now has enough votes, otherwise null. */
-  heard(address: string, voter: string): string | null {
+  recordVote(address: string, voter: string): string | null {
     if (!isUnicast(address)) return null
     this.votes.delete(voter)
     this.votes.set(voter, address)

@@ -24,10 +24,10 @@ const MAX_QUERIES = 160
 export type Candidate = Endpoint & {
   /** Null for a bootstrap node, which is known only by address. */
   readonly id: Uint8Array | null
-  readonly fits: boolean
+  readonly hasValidId: boolean
   readonly subnet: string
-  state: 'new' | 'asked' | 'answered' | 'silent'
-  askedAt: number
+  state: 'new' | 'queried' | 'responded' | 'timed-out'
+  queriedAt: number
   token: Uint8Array | null
 }
 
@@ -36,7 +36,7 @@ export class Lookup {
   queries = 0
   /** Bootstrap nodes first, then the others by increasing distance. */
   private readonly candidates: Candidate[] = []
-  private readonly known = new Set<string>()
+  private readonly seenEndpoints = new Set<string>()
 
   constructor(target: Uint8Array, seeds: readonly NodeInfo[], bootstrapNodes: readonly Endpoint[]) {
     this.target = target
@@ -49,8 +49,8 @@ export class Lookup {
     if (this.queries >= MAX_QUERIES || this.inFlight(now) >= ALPHA) return null
     const found = this.eligible(now)
     if (found === null) return null
-    found.state = 'asked'
-    found.askedAt = now
+    found.state = 'queried'
+    found.queriedAt = now
     this.queries++
     return found
   }
@@ -62,8 +62,8 @@ export class Lookup {
 
   private inFlight(now: number): number {
     let count = 0
-    for (const { state, askedAt } of this.candidates)
-      if (state === 'asked' && now - askedAt < SLOW_MS) count++
+    for (const { state, queriedAt } of this.candidates)
+      if (state === 'queried' && now - queriedAt < SLOW_MS) count++
     return count
   }
 
@@ -71,10 +71,10 @@ export class Lookup {
     let valid = 0
     let invalid = 0
     for (const candidate of this.candidates) {
-      const { state, fits, id, askedAt } = candidate
+      const { state, hasValidId, id, queriedAt } = candidate
       if (id !== null) {
-        if (fits && (state === 'answered' || (state === 'asked' && now - askedAt < SLOW_MS))) valid++
-        if (!fits && ++invalid > MAX_INVALID_ID_NODES) continue
+        if (hasValidId && (state === 'responded' || (state === 'queried' && now - queriedAt < SLOW_MS))) valid++
+        if (!hasValidId && ++invalid > MAX_INVALID_ID_NODES) continue
       }
       if (state === 'new') return candidate
       if (valid >= K) return null
@@ -83,24 +83,24 @@ export class Lookup {
   }
 
   silent(candidate: Candidate): void {
-    candidate.state = 'silent'
+    candidate.state = 'timed-out'
   }
 
   /**
    * Records a response. Returns false if the node's ID differs from the advertised one, in which case the
    * response must be ignored.
    */
-  answered(
+  recordResponse(
     candidate: Candidate,
     id: Uint8Array,
     nodes: readonly NodeInfo[],
     token: Uint8Array | null,
   ): boolean {
     if (candidate.id !== null && compareDistance(this.target, candidate.id, id) !== 0) {
-      candidate.state = 'silent'
+      candidate.state = 'timed-out'
       return false
     }
-    candidate.state = 'answered'
+    candidate.state = 'responded'
     candidate.token = token
     for (const { id, address, port } of nodes) this.add(id, address, port)
     return true
@@ -108,19 +108,19 @@ export class Lookup {
 
   private add(id: Uint8Array | null, address: string, port: number): void {
     const key = keyOf({ address, port })
-    if (this.known.has(key)) return
+    if (this.seenEndpoints.has(key)) return
     const subnet = subnetOf(address)
-    const same = this.candidates.filter((other) => other.subnet === subnet && other.state !== 'silent')
+    const same = this.candidates.filter((other) => other.subnet === subnet && other.state !== 'timed-out')
     if (same.length >= MAX_PER_SUBNET && !isLocal(address)) return
-    const fits = id === null || isValidNodeId(address, id)
-    const candidate: Candidate = { id, address, port, fits, subnet, state: 'new', askedAt: 0, token: null }
+    const hasValidId = id === null || isValidNodeId(address, id)
+    const candidate: Candidate = { id, address, port, hasValidId, subnet, state: 'new', queriedAt: 0, token: null }
     let at = this.candidates.length
     while (at > 0 && this.isNearer(candidate, this.candidates[at - 1]!)) at--
     if (at >= MAX_CANDIDATES) return
-    this.known.add(key)
+    this.seenEndpoints.add(key)
     this.candidates.splice(at, 0, candidate)
     // Forget the farthest candidate. It may be added again later.
-    if (this.candidates.length > MAX_CANDIDATES) this.known.delete(keyOf(this.candidates.pop()!))
+    if (this.candidates.length > MAX_CANDIDATES) this.seenEndpoints.delete(keyOf(this.candidates.pop()!))
   }
 
   private isNearer(a: Candidate, b: Candidate): boolean {
@@ -132,10 +132,10 @@ export class Lookup {
    * Returns the nodes to announce to: the K closest that gave a token, plus the K closest of those with a
    * valid BEP 42 ID.
    */
-  holders(): Candidate[] {
-    const able = this.candidates.filter(
-      ({ id, state, token }) => id !== null && state === 'answered' && token,
+  announceTargets(): Candidate[] {
+    const withToken = this.candidates.filter(
+      ({ id, state, token }) => id !== null && state === 'responded' && token,
     )
-    return [...new Set([...able.slice(0, K), ...able.filter(({ fits }) => fits).slice(0, K)])]
+    return [...new Set([...withToken.slice(0, K), ...withToken.filter(({ hasValidId }) => hasValidId).slice(0, K)])]
   }
 }

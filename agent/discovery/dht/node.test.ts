@@ -73,7 +73,7 @@ test('accepts a response only from the queried endpoint and with the matching tr
   const response = encodeDhtResponse(query.value.get('t') as Uint8Array, { id: random.bytes(20) }, queried)
   node.receive(response, other, 1)
   node.receive(encodeDhtResponse(random.bytes(4), { id: random.bytes(20) }, queried), queried, 1)
-  assert.deepEqual([node.size, node.counters.unasked], [0, 2])
+  assert.deepEqual([node.size, node.counters.unsolicited], [0, 2])
   node.receive(response, queried, 1)
   assert.equal(node.size, 1)
   node.receive(encode({ t: 'aa', y: 'q', q: 'ping', a: {} }), queried, 1)
@@ -95,9 +95,9 @@ test('ignores local addresses returned by a public node', () => {
     Endpoint,
     Endpoint,
   ]
-  node.enter([publicNode], 0)
+  node.bootstrap([publicNode], 0)
   const found: Endpoint[] = []
-  const search = { infoHash: random.bytes(20), port: null, wanted: () => true, onEnd: () => {} }
+  const search = { infoHash: random.bytes(20), port: null, isWanted: () => true, onEnd: () => {} }
   node.search({ ...search, onPeers: (peers) => found.push(...peers) }, 0)
   const nodes4 = [near, far].map((at) => ({ id: random.bytes(20), ...at }))
   for (const { bytes } of sent.splice(0)) {
@@ -107,7 +107,7 @@ test('ignores local addresses returned by a public node', () => {
   }
   assert.deepEqual(found, [far])
   assert.deepEqual(new Set(sent.map(({ to }) => to.address)), new Set([far.address]))
-  assert.equal(node.counters.foreign, 3)
+  assert.equal(node.counters.outOfScope, 3)
 })
 
 test('changes to a valid BEP 42 ID once enough nodes report its external address', () => {
@@ -122,11 +122,11 @@ test('changes to a valid BEP 42 ID once enough nodes report its external address
     { family: 4, id, readOnly: false, random, send: (bytes, to) => world.send(at, to, bytes) },
     0,
   )
-  world.places.set(keyOf(at), {
+  world.hosts.set(keyOf(at), {
     ...at,
     receive: (bytes, from) => node.receive(bytes, from, world.clock.now()),
   })
-  node.enter([others[0]!.at], world.clock.now())
+  node.bootstrap([others[0]!.at], world.clock.now())
   for (let second = 0; second < 60; second++) {
     world.clock.advance(1000)
     node.tick(world.clock.now())

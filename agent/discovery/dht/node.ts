@@ -19,8 +19,8 @@ import {
   type NodeInfo,
 } from '@skep/wire/bittorrent/dht.ts'
 import { type Candidate, Lookup } from './lookup.ts'
-import { isUnicast, isValidNodeId, nodeIdFor, reaches, subnetOf } from './node-id.ts'
-import { OwnAddress } from './external-address.ts'
+import { isUnicast, isValidNodeId, nodeIdFor, mayReferTo, subnetOf } from './node-id.ts'
+import { ExternalAddressVotes } from './external-address.ts'
 import { QueryRateLimiter } from './rate-limit.ts'
 import { PeerStore } from './store.ts'
 import { K, keyOf, Table } from './table.ts'
@@ -62,7 +62,7 @@ export type Search = {
   /** Port to announce to the closest nodes, or null to look up peers without announcing. */
   readonly port: number | null
   /** Checked before each step, because the torrent may stop or turn out to be private during the lookup. */
-  readonly wanted: () => boolean
+  readonly isWanted: () => boolean
   readonly onPeers: (peers: Endpoint[]) => void
   /** Called once, with the number of nodes that acknowledged the announce. */
   readonly onEnd: (announced: number) => void
@@ -71,27 +71,27 @@ export type Search = {
 type Pending = {
   readonly to: Endpoint
   readonly sentAt: number
-  readonly then: (answer: DhtResponse | null, now: number) => void
+  readonly onResponse: (response: DhtResponse | null, now: number) => void
 }
 
-type Running = { readonly lookup: Lookup; readonly search: Search | null; readonly seen: Set<string> }
+type RunningLookup = { readonly lookup: Lookup; readonly search: Search | null; readonly seen: Set<string> }
 
 const COUNTERS = {
   received: 0,
   sent: 0,
   malformed: 0,
   /** Responses whose transaction ID or source matches no pending query. */
-  unasked: 0,
+  unsolicited: 0,
   /** Queries dropped by the per-address or global rate limit. */
-  limited: 0,
-  badTokens: 0,
+  rateLimited: 0,
+  invalidTokens: 0,
   /** Announced peers and torrents evicted from the store. */
   dropped: 0,
   /**
    * Nodes and peers ignored in responses because their address is not unicast, or is local while the
    * responder is public.
    */
-  foreign: 0,
+  outOfScope: 0,
   timeouts: 0,
 }
 
@@ -103,23 +103,23 @@ export class Node {
   private readonly options: NodeOptions
   private readonly store = new PeerStore(() => this.counters.dropped++)
   private readonly tokens: Tokens
-  private readonly rate: QueryRateLimiter
-  private readonly ownAddress = new OwnAddress()
+  private readonly rateLimiter: QueryRateLimiter
+  private readonly externalAddress = new ExternalAddressVotes()
   private readonly pending = new Map<number, Pending>()
-  private readonly running = new Set<Running>()
+  private readonly running = new Set<RunningLookup>()
   private bootstrapNodes: readonly Endpoint[] = []
   /** True once a bootstrap node or a saved node has responded. */
   private bootstrapped = false
   private lastResponseAt = -1
   private pingedAt: number
-  private newcomers = 0
+  private newNodePings = 0
   private housekeepingAt: number
 
   constructor(options: NodeOptions, now: number) {
     this.options = options
     this.table = new Table(options.id)
     this.tokens = new Tokens(options.random, now)
-    this.rate = new QueryRateLimiter(numberOf(options.random(4)))
+    this.rateLimiter = new QueryRateLimiter(numberOf(options.random(4)))
     this.pingedAt = now
     this.housekeepingAt = now
   }
@@ -137,7 +137,7 @@ export class Node {
    * node has responded yet. In the latter case its contacts may form an isolated group, such as the hosts of
    * a LAN that was offline when they started.
    */
-  get lonely(): boolean {
+  get needsBootstrap(): boolean {
     return this.size < K || !this.bootstrapped
   }
 
@@ -146,20 +146,20 @@ export class Node {
   }
 
   /** Returns up to `max` recently responsive nodes closest to `target`. */
-  near(target: Uint8Array, max: number, now: number): NodeInfo[] {
+  closestNodes(target: Uint8Array, max: number, now: number): NodeInfo[] {
     return this.table.good(target, max, now)
   }
 
   /** Bootstraps by looking up its own ID through the given endpoints and the routing table. */
-  enter(bootstrapNodes: readonly Endpoint[], now: number): void {
+  bootstrap(bootstrapNodes: readonly Endpoint[], now: number): void {
     this.bootstrapNodes = bootstrapNodes
     this.startLookup(this.id, null, now)
   }
 
   /** Pings the nodes saved by an earlier run. A response counts as a successful bootstrap. */
-  recall(nodes: readonly Endpoint[], now: number): void {
+  pingSavedNodes(nodes: readonly Endpoint[], now: number): void {
     for (const node of nodes)
-      this.sendQuery({ method: 'ping' }, node, (answer) => (this.bootstrapped ||= answer !== null), now)
+      this.sendQuery({ method: 'ping' }, node, (response) => (this.bootstrapped ||= response !== null), now)
   }
 
   /** Pings a node, for example one from a `port` message (BEP 5). It is added to the table if it responds. */
@@ -179,7 +179,7 @@ export class Node {
   }
 
   private startLookup(target: Uint8Array, search: Search | null, now: number): void {
-    const seeds = this.table.seeds(target)
+    const seeds = this.table.startingNodes(target)
     const lookup = new Lookup(
       target,
       seeds,
@@ -195,21 +195,21 @@ export class Node {
    * second.
    */
   tick(now: number): void {
-    for (const [transaction, { sentAt, to, then }] of this.pending) {
+    for (const [transaction, { sentAt, to, onResponse }] of this.pending) {
       if (now - sentAt < QUERY_TIMEOUT_MS) break
       this.pending.delete(transaction)
       this.counters.timeouts++
       // If no node has responded since then, our own network may be down, so do not penalize this node.
-      if (this.lastResponseAt >= sentAt) this.table.failed(to)
-      then(null, now)
+      if (this.lastResponseAt >= sentAt) this.table.recordTimeout(to)
+      onResponse(null, now)
     }
     for (const running of this.running) this.advance(running, now)
     if (now - this.pingedAt >= PING_MS) {
       this.pingedAt = now
-      const silent = this.table.stalest(now)
+      const silent = this.table.nextToPing(now)
       if (silent !== null) this.addNode(silent, now)
-      const sparseBucket = this.table.thin(now)
-      if (sparseBucket !== null) this.startLookup(this.idSharing(sparseBucket), null, now)
+      const sparseBucket = this.table.nextBucketToRefresh(now)
+      if (sparseBucket !== null) this.startLookup(this.randomIdWithPrefix(sparseBucket), null, now)
     }
     if (now - this.housekeepingAt < HOUSEKEEPING_MS) return
     this.housekeepingAt = now
@@ -228,19 +228,19 @@ export class Node {
   }
 
   /** Returns a random ID that shares exactly `bits` leading bits with ours. */
-  private idSharing(bits: number): Uint8Array {
+  private randomIdWithPrefix(bits: number): Uint8Array {
     const id = this.options.random(NODE_ID_BYTES)
     for (let bit = 0; bit <= bits; bit++) {
       const [at, mask] = [bit >> 3, 0x80 >> (bit & 7)]
-      const ours = bit === bits ? ~this.id[at]! : this.id[at]!
-      id[at] = (id[at]! & ~mask) | (ours & mask)
+      const ownByte = bit === bits ? ~this.id[at]! : this.id[at]!
+      id[at] = (id[at]! & ~mask) | (ownByte & mask)
     }
     return id
   }
 
-  private advance(running: Running, now: number): void {
+  private advance(running: RunningLookup, now: number): void {
     const { lookup, search } = running
-    if (search?.wanted() === false) {
+    if (search?.isWanted() === false) {
       if (this.running.delete(running)) search.onEnd(0)
       return
     }
@@ -253,34 +253,34 @@ export class Node {
       this.sendQuery(
         { method, target: lookup.target, want },
         candidate,
-        (answer, at) => this.onLookupResponse(running, candidate, answer, at),
+        (response, at) => this.onLookupResponse(running, candidate, response, at),
         now,
       )
     }
     if (!this.running.has(running) || !lookup.done(now)) return
     this.running.delete(running)
-    if (search !== null) this.announce(search, lookup.holders(), now)
+    if (search !== null) this.announce(search, lookup.announceTargets(), now)
   }
 
   private onLookupResponse(
-    running: Running,
+    running: RunningLookup,
     candidate: Candidate,
-    answer: DhtResponse | null,
+    response: DhtResponse | null,
     now: number,
   ): void {
     const { lookup, search } = running
-    if (answer === null) lookup.silent(candidate)
+    if (response === null) lookup.silent(candidate)
     else {
       if (candidate.id === null) this.bootstrapped = true
-      const named = (this.options.family === 4 ? answer.nodes4 : answer.nodes6) ?? []
-      const nodes = this.reachable(named.slice(0, MAX_NODES_PER_RESPONSE), candidate)
-      if (lookup.answered(candidate, answer.id, nodes, answer.token ?? null) && search !== null)
-        this.found(running, search, candidate, answer.peers ?? [])
+      const returnedNodes = (this.options.family === 4 ? response.nodes4 : response.nodes6) ?? []
+      const nodes = this.reachable(returnedNodes.slice(0, MAX_NODES_PER_RESPONSE), candidate)
+      if (lookup.recordResponse(candidate, response.id, nodes, response.token ?? null) && search !== null)
+        this.reportPeers(running, search, candidate, response.peers ?? [])
     }
     if (this.running.has(running)) this.advance(running, now)
   }
 
-  private found({ seen }: Running, search: Search, from: Endpoint, peers: readonly Endpoint[]): void {
+  private reportPeers({ seen }: RunningLookup, search: Search, from: Endpoint, peers: readonly Endpoint[]): void {
     const fresh = this.reachable(peers.slice(0, MAX_PEERS_PER_RESPONSE), from).filter((peer) => {
       const key = keyOf(peer)
       if (seen.size >= MAX_PEERS_PER_SEARCH || seen.has(key)) return false
@@ -290,26 +290,26 @@ export class Node {
     if (fresh.length > 0) search.onPeers(fresh)
   }
 
-  private reachable<T extends Endpoint>(named: readonly T[], from: Endpoint): T[] {
-    const able = named.filter(({ address }) => reaches(from.address, address))
-    this.counters.foreign += named.length - able.length
-    return able
+  private reachable<T extends Endpoint>(returnedNodes: readonly T[], from: Endpoint): T[] {
+    const usable = returnedNodes.filter(({ address }) => mayReferTo(from.address, address))
+    this.counters.outOfScope += returnedNodes.length - usable.length
+    return usable
   }
 
-  private announce(search: Search, holders: readonly Candidate[], now: number): void {
+  private announce(search: Search, targets: readonly Candidate[], now: number): void {
     const { infoHash: target, port, onEnd } = search
-    if (port === null || holders.length === 0) {
+    if (port === null || targets.length === 0) {
       onEnd(0)
       return
     }
-    let waiting = holders.length
+    let waiting = targets.length
     let announced = 0
-    for (const holder of holders)
+    for (const holder of targets)
       this.sendQuery(
         { method: 'announce_peer', target, port, token: holder.token! },
         holder,
-        (answer) => {
-          if (answer !== null) announced++
+        (response) => {
+          if (response !== null) announced++
           if (--waiting === 0) onEnd(announced)
         },
         now,
@@ -317,19 +317,19 @@ export class Node {
   }
 
   private sendQuery(
-    question: DhtQuery,
+    query: DhtQuery,
     { address, port }: Endpoint,
-    then: Pending['then'],
+    onResponse: Pending['onResponse'],
     now: number,
   ): void {
     const transaction = this.options.random(4)
     if (this.pending.size >= MAX_PENDING_QUERIES || this.pending.has(numberOf(transaction))) {
-      then(null, now)
+      onResponse(null, now)
       return
     }
     const to = { address, port }
-    this.pending.set(numberOf(transaction), { to, sentAt: now, then })
-    this.send(encodeQuery(transaction, this.id, question, this.options.readOnly), to)
+    this.pending.set(numberOf(transaction), { to, sentAt: now, onResponse })
+    this.send(encodeQuery(transaction, this.id, query, this.options.readOnly), to)
   }
 
   private send(bytes: Uint8Array, to: Endpoint): void {
@@ -341,40 +341,40 @@ export class Node {
     this.counters.received++
     const message = decodeDht(bytes)
     if (message === null || from.port === 0 || !isUnicast(from.address)) this.counters.malformed++
-    else if (message.kind === 'answer' || message.kind === 'error') this.handleResponse(message, from, now)
+    else if (message.kind === 'response' || message.kind === 'error') this.handleResponse(message, from, now)
     else if (this.options.readOnly) return
-    else if (!this.rate.allows(from.address, now)) this.counters.limited++
+    else if (!this.rateLimiter.allows(from.address, now)) this.counters.rateLimited++
     else if (message.kind === 'refused') this.send(encodeDhtError(message.transaction, message.code), from)
     else this.handleQuery(message, from, now)
   }
 
   private handleResponse(
-    message: Extract<DhtMessage, { kind: 'answer' | 'error' }>,
+    message: Extract<DhtMessage, { kind: 'response' | 'error' }>,
     from: Endpoint,
     now: number,
   ): void {
     const transaction = message.transaction.length === 4 ? numberOf(message.transaction) : -1
     const pending = this.pending.get(transaction)
     if (pending === undefined || keyOf(pending.to) !== keyOf(from)) {
-      this.counters.unasked++
+      this.counters.unsolicited++
       return
     }
     this.pending.delete(transaction)
     this.lastResponseAt = now
     if (message.kind === 'error') {
-      pending.then(null, now)
+      pending.onResponse(null, now)
       return
     }
-    const { answer, seenAs } = message
-    const alone = this.table.size === 0
-    this.table.answered({ id: answer.id, ...from }, now)
-    if (alone && ![...this.running].some(({ search }) => search === null))
+    const { response, externalEndpoint } = message
+    const hasNoNodes = this.table.size === 0
+    this.table.recordResponse({ id: response.id, ...from }, now)
+    if (hasNoNodes && ![...this.running].some(({ search }) => search === null))
       this.startLookup(this.id, null, now)
-    const others = (this.options.family === 4 ? answer.nodes6 : answer.nodes4) ?? []
+    const others = (this.options.family === 4 ? response.nodes6 : response.nodes4) ?? []
     if (this.sibling !== null && this.sibling.size < K)
       for (const node of this.reachable(others.slice(0, K), from)) this.sibling.addNode(node, now)
-    if (seenAs !== null) this.learnAddress(seenAs.address, from, now)
-    pending.then(answer, now)
+    if (externalEndpoint !== null) this.learnAddress(externalEndpoint.address, from, now)
+    pending.onResponse(response, now)
   }
 
   /**
@@ -382,52 +382,52 @@ export class Node {
    * new ID and keeps the good nodes.
    */
   private learnAddress(address: string, from: Endpoint, now: number): void {
-    const agreed = this.ownAddress.heard(address, subnetOf(from.address))
+    const agreed = this.externalAddress.recordVote(address, subnetOf(from.address))
     if (agreed === null || isValidNodeId(agreed, this.id)) return
     const known = this.table.good(this.id, this.table.size, now)
     this.table = new Table(nodeIdFor(agreed, this.options.random(NODE_ID_BYTES)))
-    for (const node of known) this.table.answered(node, node.seenAt)
+    for (const node of known) this.table.recordResponse(node, node.seenAt)
     this.startLookup(this.id, null, now)
   }
 
   private handleQuery(message: Extract<DhtMessage, { kind: 'query' }>, from: Endpoint, now: number): void {
-    const { transaction, question, id, readOnly } = message
-    const answer = this.respondTo(question, from, now)
+    const { transaction, query, id, readOnly } = message
+    const response = this.respondTo(query, from, now)
     this.send(
-      answer === null ? encodeDhtError(transaction, 203) : encodeDhtResponse(transaction, answer, from),
+      response === null ? encodeDhtError(transaction, 203) : encodeDhtResponse(transaction, response, from),
       from,
     )
-    if (readOnly || !this.table.asked({ id, ...from }, now) || this.newcomers >= MAX_NEWCOMER_PINGS) return
-    this.newcomers++
-    this.sendQuery({ method: 'ping' }, from, () => this.newcomers--, now)
+    if (readOnly || !this.table.recordQuery({ id, ...from }, now) || this.newNodePings >= MAX_NEWCOMER_PINGS) return
+    this.newNodePings++
+    this.sendQuery({ method: 'ping' }, from, () => this.newNodePings--, now)
   }
 
-  private respondTo(question: DhtQuery, from: Endpoint, now: number): DhtResponse | null {
+  private respondTo(query: DhtQuery, from: Endpoint, now: number): DhtResponse | null {
     const { id } = this
-    if (question.method === 'ping') return { id }
-    const { target } = question
-    if (question.method === 'announce_peer') {
-      if (!this.tokens.holds(question.token, from.address, target, now)) {
-        this.counters.badTokens++
+    if (query.method === 'ping') return { id }
+    const { target } = query
+    if (query.method === 'announce_peer') {
+      if (!this.tokens.isValid(query.token, from.address, target, now)) {
+        this.counters.invalidTokens++
         return null
       }
-      this.store.put(target, { address: from.address, port: question.port || from.port }, now)
+      this.store.put(target, { address: from.address, port: query.port || from.port }, now)
       return { id }
     }
     const { family } = this.options
-    const want = question.want ?? { 4: family === 4, 6: family === 6 }
+    const want = query.want ?? { 4: family === 4, 6: family === 6 }
     const nodes = (wanted: Family): NodeInfo[] | undefined =>
       want[wanted]
         ? (wanted === family ? this : this.sibling)
-            ?.near(target, K, now)
-            .filter(({ address }) => reaches(from.address, address))
+            ?.closestNodes(target, K, now)
+            .filter(({ address }) => mayReferTo(from.address, address))
         : undefined
-    const answer: DhtResponse = { id, nodes4: nodes(4), nodes6: nodes(6) }
-    if (question.method === 'find_node') return answer
+    const response: DhtResponse = { id, nodes4: nodes(4), nodes6: nodes(6) }
+    if (query.method === 'find_node') return response
     const peers = this.store
       .get(target, MAX_PEERS_SENT, numberOf(this.options.random(4)))
-      .filter(({ address }) => reaches(from.address, address))
-    return { ...answer, peers, token: this.tokens.make(from.address, target, now) }
+      .filter(({ address }) => mayReferTo(from.address, address))
+    return { ...response, peers, token: this.tokens.issue(from.address, target, now) }
   }
 }
 

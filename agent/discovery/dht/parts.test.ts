@@ -49,27 +49,27 @@ test('a full bucket keeps its nodes and promotes a replacement after two failure
   // Eight prefix bits in common, so all nodes fall into one bucket of size eight.
   const nodes = Array.from({ length: 9 }, (_, i) => ({ ...makeNode(i, 0), port: i + 1 }))
   for (const node of nodes) node.id[1] = 0x80
-  for (const node of nodes) known.answered(node, 0)
+  for (const node of nodes) known.recordResponse(node, 0)
   assert.equal(known.size, 8)
-  const has = (port: number) => known.seeds(nodes[0]!.id).some((node) => node.port === port)
+  const has = (port: number) => known.startingNodes(nodes[0]!.id).some((node) => node.port === port)
   assert.ok(!has(9))
-  known.failed(nodes[0]!)
+  known.recordTimeout(nodes[0]!)
   assert.ok(has(1), 'one timeout does not remove a node')
-  known.failed(nodes[0]!)
+  known.recordTimeout(nodes[0]!)
   assert.deepEqual([has(1), has(9)], [false, true])
 })
 
 test('nodes with invalid BEP 42 IDs do not block valid nodes or make a bucket count as full', () => {
   const known = table()
   const bucketOf = (node: ReturnType<typeof makeNode>) => ({ ...node, id: node.id.with(0, 0).with(1, 0x80) })
-  for (let i = 0; i < 8; i++) known.answered({ ...bucketOf(makeNode(i)), address: `93.184.${i}.1` }, 0)
+  for (let i = 0; i < 8; i++) known.recordResponse({ ...bucketOf(makeNode(i)), address: `93.184.${i}.1` }, 0)
   assert.equal(known.size, 8)
-  assert.ok(!known.asked({ ...bucketOf(makeNode(9)), address: '93.184.9.1' }, 0))
-  assert.ok(known.asked(bucketOf(makeNode(9)), 0))
+  assert.ok(!known.recordQuery({ ...bucketOf(makeNode(9)), address: '93.184.9.1' }, 0))
+  assert.ok(known.recordQuery(bucketOf(makeNode(9)), 0))
   // Buckets 0 to 8 are refreshed in order, and again 15 minutes later.
   for (const now of [0, 15 * MINUTE]) {
     assert.deepEqual(
-      Array.from({ length: 10 }, () => known.thin(now)),
+      Array.from({ length: 10 }, () => known.nextBucketToRefresh(now)),
       [0, 1, 2, 3, 4, 5, 6, 7, 8, null],
     )
   }
@@ -80,29 +80,29 @@ test('a lookup skips unresponsive nodes and reaches the eight closest responsive
   const nodes = Array.from({ length: 20 }, (_, i) => makeNode(i, i))
   const lookup = new Lookup(target, nodes, [])
   const dead = new Set([0, 1, 2, 3, 4, 5])
-  const answered: number[] = []
+  const responded: number[] = []
   for (let now = 0; !lookup.done(now); now += 1000)
-    for (let asked = lookup.next(now); asked !== null; asked = lookup.next(now)) {
-      const i = asked.id![0]!
+    for (let queried = lookup.next(now); queried !== null; queried = lookup.next(now)) {
+      const i = queried.id![0]!
       if (dead.has(i)) continue
-      answered.push(i)
-      lookup.answered(asked, asked.id!, [], null)
+      responded.push(i)
+      lookup.recordResponse(queried, queried.id!, [], null)
     }
-  assert.deepEqual(answered, [6, 7, 8, 9, 10, 11, 12, 13])
+  assert.deepEqual(responded, [6, 7, 8, 9, 10, 11, 12, 13])
 })
 
 test('the table holds one node per subnet, and another address cannot take over a known ID', () => {
   const known = table()
   for (let i = 1; i < 20; i++)
-    known.answered(
+    known.recordResponse(
       { id: nodeIdFor(`93.184.216.${i}`, random.bytes(20)), address: `93.184.216.${i}`, port: 1 },
       0,
     )
   assert.equal(known.size, 1)
   const honest = makeNode(1)
-  known.answered(honest, 0)
-  known.answered({ ...honest, address: '10.9.9.9' }, 0)
-  assert.equal(known.seeds(honest.id)[0]!.address, honest.address)
+  known.recordResponse(honest, 0)
+  known.recordResponse({ ...honest, address: '10.9.9.9' }, 0)
+  assert.equal(known.startingNodes(honest.id)[0]!.address, honest.address)
 })
 
 test('a token is valid for five to ten minutes, and only for its address and infohash', () => {
@@ -110,11 +110,11 @@ test('a token is valid for five to ten minutes, and only for its address and inf
   for (let begin = 0; begin < 10; begin++) {
     const tokens = new Tokens((bytes) => random.bytes(bytes), 0)
     const issuedAt = begin * MINUTE
-    const token = tokens.make('192.0.2.1', hash, issuedAt)
-    assert.ok(!tokens.holds(token, '192.0.2.2', hash, issuedAt))
-    assert.ok(!tokens.holds(token, '192.0.2.1', other, issuedAt))
-    assert.ok(tokens.holds(token, '192.0.2.1', hash, issuedAt + 5 * MINUTE))
-    assert.ok(!tokens.holds(token, '192.0.2.1', hash, issuedAt + 10 * MINUTE + 1))
+    const token = tokens.issue('192.0.2.1', hash, issuedAt)
+    assert.ok(!tokens.isValid(token, '192.0.2.2', hash, issuedAt))
+    assert.ok(!tokens.isValid(token, '192.0.2.1', other, issuedAt))
+    assert.ok(tokens.isValid(token, '192.0.2.1', hash, issuedAt + 5 * MINUTE))
+    assert.ok(!tokens.isValid(token, '192.0.2.1', hash, issuedAt + 10 * MINUTE + 1))
   }
 })
 
@@ -138,21 +138,21 @@ test('announced peers expire, and one address cannot evict the others', () => {
 
 test('rate-limits a flooding address and still serves other addresses', () => {
   const rate = new QueryRateLimiter(5)
-  let answered = 0
-  for (let i = 0; i < 500; i++) if (rate.allows('198.51.100.9', 1)) answered++
-  assert.equal(answered, 100)
+  let responded = 0
+  for (let i = 0; i < 500; i++) if (rate.allows('198.51.100.9', 1)) responded++
+  assert.equal(responded, 100)
   assert.ok(rate.allows('192.0.2.1', 2))
   assert.ok(rate.allows('198.51.100.9', 10_001))
-  for (let i = 0; i < 500; i++) if (rate.allows(`2001:db8::${i.toString(16)}`, 10_002)) answered++
-  assert.equal(answered, 200, 'all addresses of a /64 share one limit')
+  for (let i = 0; i < 500; i++) if (rate.allows(`2001:db8::${i.toString(16)}`, 10_002)) responded++
+  assert.equal(responded, 200, 'all addresses of a /64 share one limit')
 })
 
 test('restores saved nodes and ignores a malformed file', () => {
   const node = makeNode(5)
-  const six = { ...node, address: '2001:db8::5' }
-  const saved = writeSaved({ 4: { id: node.id, nodes: [node] }, 6: { id: six.id, nodes: [six] } })
+  const ipv6Node = { ...node, address: '2001:db8::5' }
+  const saved = writeSaved({ 4: { id: node.id, nodes: [node] }, 6: { id: ipv6Node.id, nodes: [ipv6Node] } })
   assert.deepEqual(readSaved(saved, 4), { id: node.id, nodes: [node] })
-  assert.deepEqual(readSaved(saved, 6).nodes, [six])
+  assert.deepEqual(readSaved(saved, 6).nodes, [ipv6Node])
   assert.deepEqual(readSaved(saved.subarray(1), 4), { id: null, nodes: [] })
   assert.deepEqual(readSaved(writeSaved({ 4: null, 6: null }), 4), { id: null, nodes: [] })
 })
@@ -165,10 +165,10 @@ test('looks up a torrent only while its trackers fail in fallback mode, and alwa
   open.trackersFail = true
   assert.equal(schedule.next(0), open)
   assert.equal(schedule.next(0), null, 'one search at a time')
-  schedule.ended(open, 0, 0, 0.5)
+  schedule.onLookupEnd(open, 0, 0, 0.5)
   assert.equal(schedule.next(1999), null)
   assert.equal(schedule.next(2000), open, 'a lookup without peers is retried soon')
-  schedule.ended(open, 3, 2000, 0.5)
+  schedule.onLookupEnd(open, 3, 2000, 0.5)
   assert.equal(schedule.next(14 * MINUTE), null)
   assert.equal(schedule.next(60 * MINUTE), open)
   const always = new Schedule('on')

@@ -28,7 +28,7 @@ export type ScheduledTorrent = {
 
 export class Schedule {
   private readonly mode: DhtMode
-  private readonly followed = new Set<ScheduledTorrent>()
+  private readonly torrents = new Set<ScheduledTorrent>()
   private searching = 0
 
   constructor(mode: DhtMode) {
@@ -36,33 +36,33 @@ export class Schedule {
   }
 
   get size(): number {
-    return this.followed.size
+    return this.torrents.size
   }
 
   add(torrent: Pick<ScheduledTorrent, 'infoHash' | 'port' | 'trackersFail' | 'onPeers'>): ScheduledTorrent {
     const added = { ...torrent, searching: false, dueMs: 0, retryMs: RETRY_MS }
-    this.followed.add(added)
+    this.torrents.add(added)
     return added
   }
 
   remove(torrent: ScheduledTorrent): void {
-    this.followed.delete(torrent)
+    this.torrents.delete(torrent)
   }
 
-  wants(torrent: ScheduledTorrent): boolean {
-    return this.followed.has(torrent) && (this.mode === 'on' || torrent.trackersFail)
+  needsLookups(torrent: ScheduledTorrent): boolean {
+    return this.torrents.has(torrent) && (this.mode === 'on' || torrent.trackersFail)
   }
 
   /** Returns the next torrent that is due, or null. The caller must call `ended` after the lookup. */
   next(now: number): ScheduledTorrent | null {
     if (this.searching >= MAX_CONCURRENT_LOOKUPS) return null
     let found: ScheduledTorrent | null = null
-    for (const torrent of this.followed)
+    for (const torrent of this.torrents)
       if (
         !torrent.searching &&
         torrent.dueMs <= now &&
         (found === null || torrent.dueMs < found.dueMs) &&
-        this.wants(torrent)
+        this.needsLookups(torrent)
       )
         found = torrent
     if (found === null) return null
@@ -72,7 +72,7 @@ export class Schedule {
   }
 
   /** Schedules the next lookup. `jitter`, from 0 to 1, spreads out torrents that were added together. */
-  ended(torrent: ScheduledTorrent, peers: number, now: number, jitter: number): void {
+  onLookupEnd(torrent: ScheduledTorrent, peers: number, now: number, jitter: number): void {
     torrent.searching = false
     this.searching--
     const waitMs = peers > 0 ? INTERVAL_MS : Math.min(torrent.retryMs, INTERVAL_MS)

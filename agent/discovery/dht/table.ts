@@ -24,7 +24,7 @@ const MAX_FAILURES = 6
 
 export type TableNode = NodeInfo & {
   /** True if the ID is valid for the address under BEP 42. */
-  readonly fits: boolean
+  readonly hasValidId: boolean
   readonly subnet: string
   /** Time of the node's last response or query. */
   seenAt: number
@@ -34,9 +34,9 @@ export type TableNode = NodeInfo & {
 
 type Bucket = {
   nodes: TableNode[]
-  spares: TableNode[]
+  replacements: TableNode[]
   /** Time when `thin` last selected this bucket for a refresh. */
-  searchedAt: number
+  refreshedAt: number
 }
 
 export class Table {
@@ -53,7 +53,7 @@ export class Table {
   }
 
   /** Records a response from `node`. The caller has verified that it came from the queried endpoint. */
-  answered(node: NodeInfo, now: number): void {
+  recordResponse(node: NodeInfo, now: number): void {
     const known = this.byEndpoint.get(keyOf(node))
     if (known !== undefined) {
       if (compareDistance(this.id, known.id, node.id) === 0) {
@@ -66,12 +66,12 @@ export class Table {
     }
     if (commonBits(this.id, node.id) === ID_BITS) return
     const { id, address, port } = node
-    const fits = isValidNodeId(address, id)
+    const hasValidId = isValidNodeId(address, id)
     this.insert({
       id,
       address,
       port,
-      fits,
+      hasValidId,
       subnet: subnetOf(address),
       seenAt: now,
       triedAt: now,
@@ -82,7 +82,7 @@ export class Table {
   /**
    * Records a query from `node`. Returns true if the table could take the node, so that it is worth pinging.
    */
-  asked(node: NodeInfo, now: number): boolean {
+  recordQuery(node: NodeInfo, now: number): boolean {
     const known = this.byEndpoint.get(keyOf(node))
     if (known !== undefined) {
       if (known.failures === 0 && compareDistance(this.id, known.id, node.id) === 0) known.seenAt = now
@@ -93,18 +93,18 @@ export class Table {
     const bucket = this.buckets[shared]
     if (bucket === undefined || bucket.nodes.length < bucketCapacity(shared) || bucket.nodes.some(isBad))
       return true
-    return bucket.nodes.some(({ fits }) => !fits) && isValidNodeId(node.address, node.id)
+    return bucket.nodes.some(({ hasValidId }) => !hasValidId) && isValidNodeId(node.address, node.id)
   }
 
   /** Records a query timeout. */
-  failed(endpoint: { readonly address: string; readonly port: number }): void {
+  recordTimeout(endpoint: { readonly address: string; readonly port: number }): void {
     const node = this.byEndpoint.get(keyOf(endpoint))
     if (node === undefined) return
     node.failures++
     const bucket = this.bucketOf(node.id)
-    if (isBad(node) && bucket.spares.length > 0) {
+    if (isBad(node) && bucket.replacements.length > 0) {
       this.remove(node)
-      this.insert(bucket.spares.pop()!)
+      this.insert(bucket.replacements.pop()!)
     } else if (node.failures >= MAX_FAILURES) this.remove(node)
   }
 
@@ -112,9 +112,9 @@ export class Table {
    * Returns the good nodes closest to `target`. Nodes with an invalid BEP 42 ID only fill remaining slots.
    */
   good(target: Uint8Array, max: number, now: number): TableNode[] {
-    const valid = this.nearest(target, max, (node) => node.fits && isGood(node, now))
+    const valid = this.nearest(target, max, (node) => node.hasValidId && isGood(node, now))
     if (valid.length === max) return valid
-    const invalid = this.nearest(target, max - valid.length, (node) => !node.fits && isGood(node, now))
+    const invalid = this.nearest(target, max - valid.length, (node) => !node.hasValidId && isGood(node, now))
     return [...valid, ...invalid]
   }
 
@@ -122,9 +122,9 @@ export class Table {
    * Returns the starting nodes for a lookup: up to K with a valid BEP 42 ID and K without, so that Sybil
    * nodes cannot displace the valid ones.
    */
-  seeds(target: Uint8Array): TableNode[] {
-    return [true, false].flatMap((fits) =>
-      this.nearest(target, K, (node) => node.fits === fits && !isBad(node)),
+  startingNodes(target: Uint8Array): TableNode[] {
+    return [true, false].flatMap((hasValidId) =>
+      this.nearest(target, K, (node) => node.hasValidId === hasValidId && !isBad(node)),
     )
   }
 
@@ -142,7 +142,7 @@ export class Table {
   }
 
   /** Returns the least recently contacted node that is due for a ping, or null, and marks it as tried. */
-  stalest(now: number): TableNode | null {
+  nextToPing(now: number): TableNode | null {
     let found: TableNode | null = null
     for (const node of this.byEndpoint.values()) {
       const at = Math.max(node.seenAt, node.triedAt)
@@ -158,40 +158,40 @@ export class Table {
    * nodes and has not been refreshed for 15 minutes. Without refreshes, a node knows only its own
    * neighborhood and cannot route other nodes' lookups.
    */
-  thin(now: number): number | null {
+  nextBucketToRefresh(now: number): number | null {
     const found = this.buckets.findIndex(
-      ({ nodes, searchedAt }, shared) =>
-        now - searchedAt >= FRESH_MS && nodes.filter(({ fits }) => fits).length < bucketCapacity(shared),
+      ({ nodes, refreshedAt }, shared) =>
+        now - refreshedAt >= FRESH_MS && nodes.filter(({ hasValidId }) => hasValidId).length < bucketCapacity(shared),
     )
     if (found < 0) return null
-    this.buckets[found]!.searchedAt = now
+    this.buckets[found]!.refreshedAt = now
     return found
   }
 
-  counts(now: number): { good: number; questionable: number; bad: number; spares: number } {
-    const counts = { good: 0, questionable: 0, bad: 0, spares: 0 }
+  counts(now: number): { good: number; questionable: number; bad: number; replacements: number } {
+    const counts = { good: 0, questionable: 0, bad: 0, replacements: 0 }
     for (const node of this.byEndpoint.values())
       counts[isBad(node) ? 'bad' : isGood(node, now) ? 'good' : 'questionable']++
-    for (const { spares } of this.buckets) counts.spares += spares.length
+    for (const { replacements } of this.buckets) counts.replacements += replacements.length
     return counts
   }
 
   private insert(node: TableNode): void {
     const bucket = this.bucketOf(node.id)
     const same = bucket.nodes.find((other) => compareDistance(this.id, other.id, node.id) === 0)
-    const neighbour = isLocal(node.address) ? undefined : this.inSubnet(node.subnet)
-    for (const other of new Set([same, neighbour])) {
+    const neighbor = isLocal(node.address) ? undefined : this.inSubnet(node.subnet)
+    for (const other of new Set([same, neighbor])) {
       if (other === undefined) continue
       if (!isBad(other)) return
       this.remove(other)
     }
     if (bucket.nodes.length >= bucketCapacity(commonBits(this.id, node.id))) {
       const worse =
-        bucket.nodes.find(isBad) ?? (node.fits ? bucket.nodes.find(({ fits }) => !fits) : undefined)
+        bucket.nodes.find(isBad) ?? (node.hasValidId ? bucket.nodes.find(({ hasValidId }) => !hasValidId) : undefined)
       if (worse === undefined) {
-        bucket.spares = bucket.spares.filter(({ subnet }) => subnet !== node.subnet || isLocal(node.address))
-        bucket.spares.push(node)
-        if (bucket.spares.length > MAX_REPLACEMENTS) bucket.spares.shift()
+        bucket.replacements = bucket.replacements.filter(({ subnet }) => subnet !== node.subnet || isLocal(node.address))
+        bucket.replacements.push(node)
+        if (bucket.replacements.length > MAX_REPLACEMENTS) bucket.replacements.shift()
         return
       }
       this.remove(worse)
@@ -215,7 +215,7 @@ export class Table {
   private bucketOf(id: Uint8Array): Bucket {
     const shared = Math.min(commonBits(this.id, id), ID_BITS - 1)
     while (this.buckets.length <= shared)
-      this.buckets.push({ nodes: [], spares: [], searchedAt: Number.NEGATIVE_INFINITY })
+      this.buckets.push({ nodes: [], replacements: [], refreshedAt: Number.NEGATIVE_INFINITY })
     return this.buckets[shared]!
   }
 }

@@ -24,19 +24,19 @@ export class Tokens {
   /** Rotates the secrets if due. Must be called before issuing or checking a token. */
   private rotate(now: number): void {
     const rotations = Math.floor((now - this.sinceMs) / SECRET_MS)
-    for (let turn = 0; turn < Math.min(rotations, 2); turn++) {
+    for (let rotation = 0; rotation < Math.min(rotations, 2); rotation++) {
       this.previousSecret = this.secret
       this.secret = this.random(SECRET_BYTES)
     }
     this.sinceMs += rotations * SECRET_MS
   }
 
-  make(address: string, infoHash: Uint8Array, now: number): Uint8Array {
+  issue(address: string, infoHash: Uint8Array, now: number): Uint8Array {
     this.rotate(now)
     return token(this.secret, address, infoHash)
   }
 
-  holds(given: Uint8Array, address: string, infoHash: Uint8Array, now: number): boolean {
+  isValid(given: Uint8Array, address: string, infoHash: Uint8Array, now: number): boolean {
     this.rotate(now)
     return [this.secret, this.previousSecret].some(
       (secret) => Buffer.compare(token(secret, address, infoHash), given) === 0,

@@ -44,8 +44,8 @@ test('discovers a local tracker and drops URLs outside the local network', async
   const saved = [['udp://127.0.0.1:7/announce']]
   const clusters = openClusters({ saved, onFound: found.resolve, groupPort, links: () => LINKS })
   t.after(() => clusters.stop())
-  clusters.follow((tiers) => updates.push(tiers))
+  clusters.subscribe((tiers) => updates.push(tiers))
   assert.deepEqual(await found.promise, [['udp://127.0.0.1:6969/announce']])
-  clusters.follow((tiers) => updates.push(tiers))
+  clusters.subscribe((tiers) => updates.push(tiers))
   assert.deepEqual(updates, [saved, [['udp://127.0.0.1:6969/announce']], [['udp://127.0.0.1:6969/announce']]])
 })

@@ -11,7 +11,7 @@ import {
   decodeDiscovered,
   encodeDiscoveryQuery,
 } from '@skep/wire/tracker/discovery.ts'
-import { hostPortOf, isNeighbour } from '../address-policy.ts'
+import { hostPortOf, isNeighbor } from '../address-policy.ts'
 import { currentLinks, type Link, MulticastSenders } from './multicast-sockets.ts'
 
 /** Initial query interval. It doubles up to the maximum. */
@@ -39,7 +39,7 @@ export type Clusters = {
    * Calls the listener with the known tiers, if any, and again on each change. Returns a function that
    * unsubscribes.
    */
-  follow(listener: (tiers: AnnounceTiers) => void): () => void
+  subscribe(listener: (tiers: AnnounceTiers) => void): () => void
   stop(): void
 }
 
@@ -55,7 +55,7 @@ export function openClusters(options: ClustersOptions): Clusters {
 
   const senders = new MulticastSenders((bytes, from) => {
     const response = decodeDiscovered(bytes)
-    if (response?.transaction !== transaction || !isNeighbour(from)) return
+    if (response?.transaction !== transaction || !isNeighbor(from)) return
     const { cluster } = response.found
     if (clusters.size >= MAX_CLUSTERS && !clusters.has(cluster)) return
     clusters.set(cluster, localTiers(response.found))
@@ -67,9 +67,9 @@ export function openClusters(options: ClustersOptions): Clusters {
     for (const listener of listeners) listener(tiers)
   })
   const sendQuery = (): void => {
-    senders.use(links())
+    senders.setInterfaces(links())
     const question = encodeDiscoveryQuery(transaction)
-    senders.say(group, () => question)
+    senders.send(group, () => question)
     timer = setTimeout(sendQuery, intervalMs)
     intervalMs = Math.min(MAX_QUERY_INTERVAL_MS, intervalMs * 2)
   }
@@ -80,7 +80,7 @@ export function openClusters(options: ClustersOptions): Clusters {
     senders.close()
   }
   return {
-    follow(listener) {
+    subscribe(listener) {
       listeners.add(listener)
       if (tiers.length > 0) listener(tiers)
       if (timer === undefined) sendQuery()
@@ -97,6 +97,6 @@ export function openClusters(options: ClustersOptions): Clusters {
 const localTiers = ({ announceList }: Discovered): AnnounceTiers =>
   announceList
     .map((urls) =>
-      urls.filter((url) => /^(udp|https?):/.test(url) && isNeighbour(hostPortOf(url)?.host ?? '')),
+      urls.filter((url) => /^(udp|https?):/.test(url) && isNeighbor(hostPortOf(url)?.host ?? '')),
     )
     .filter((urls) => urls.length > 0)

@@ -34,11 +34,11 @@ for (const [family, link] of [
     const [first, second] = [agent(t, groupPort, 7001, link), agent(t, groupPort, 7002, link)]
     const received: Peer[] = []
     const found = Promise.withResolvers<void>()
-    first.follow([OTHER, HASH], (peers) => {
+    first.subscribe([OTHER, HASH], (peers) => {
       received.push(...peers)
       found.resolve()
     })
-    second.follow([HASH], () => {})
+    second.subscribe([HASH], () => {})
     await found.promise
     assert.deepEqual(
       received.map(({ port }) => port),
@@ -50,7 +50,7 @@ test('ignores malformed messages and announces for other torrents', async (t) =>
   const groupPort = await freePort()
   const local = agent(t, groupPort, 7001)
   const found = Promise.withResolvers<readonly Peer[]>()
-  local.follow([HASH], found.resolve)
+  local.subscribe([HASH], found.resolve)
   const sender = createSocket('udp4').bind(0, '127.0.0.1')
   t.after(() => sender.close())
   await once(sender, 'listening')
@@ -89,7 +89,7 @@ test('announces a few torrents individually right away, then every five minutes'
   rounds.remove('b')
   assert.deepEqual(at(5 * MINUTE - 1), [])
   assert.deepEqual(at(5 * MINUTE), ['a'])
-  rounds.anew()
+  rounds.reset()
   assert.deepEqual(at(5 * MINUTE + 1), ['c', 'd', 'a'])
 })
 

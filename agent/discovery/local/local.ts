@@ -11,7 +11,7 @@ import {
   LSD_GROUP_6,
   LSD_PORT,
 } from '@skep/wire/bittorrent/lsd.ts'
-import { isNeighbour } from '../address-policy.ts'
+import { isNeighbor } from '../address-policy.ts'
 import { LsdSchedule } from './schedule.ts'
 import { currentLinks, type Group, interfaceOf, type Link, MulticastSenders } from './multicast-sockets.ts'
 
@@ -35,7 +35,7 @@ export type LocalPeers = {
    * Announces a torrent and reports its local peers. Each infohash is 20 bytes. Returns a function that stops
    * this.
    */
-  follow(infoHashes: readonly Uint8Array[], onPeers: (peers: readonly Peer[]) => void): () => void
+  subscribe(infoHashes: readonly Uint8Array[], onPeers: (peers: readonly Peer[]) => void): () => void
   /** Returns the number of messages ignored so far as rate-limited, malformed or non-local. */
   ignored(): number
   stop(): void
@@ -45,7 +45,7 @@ export function openLocal({ port, groupPort = LSD_PORT, links = currentLinks }: 
   const group: Group = { 4: LSD_GROUP_4, 6: LSD_GROUP_6, port: groupPort }
   const cookie = randomBytes(8).toString('hex')
   const schedule = new LsdSchedule()
-  const followers = new Map<string, (peers: readonly Peer[]) => void>()
+  const subscribers = new Map<string, (peers: readonly Peer[]) => void>()
   const senders = new MulticastSenders()
   const listeners = new Listeners(group, onMessage)
   let [seen, ignored, second, count] = ['', 0, 0, 0]
@@ -55,26 +55,26 @@ export function openLocal({ port, groupPort = LSD_PORT, links = currentLinks }: 
     const now = Math.floor(performance.now() / 1000)
     if (now !== second) [second, count] = [now, 0]
     const announce =
-      ++count > MAX_MESSAGES_PER_SECOND || !isNeighbour(from) ? null : decodeLocalAnnounce(bytes)
+      ++count > MAX_MESSAGES_PER_SECOND || !isNeighbor(from) ? null : decodeLocalAnnounce(bytes)
     if (announce === null) ignored++
     else if (announce.cookie !== cookie)
       for (const infoHash of announce.infoHashes)
-        followers.get(infoHash.toHex())?.([{ address: from, port: announce.port }])
+        subscribers.get(infoHash.toHex())?.([{ address: from, port: announce.port }])
   }
   const tick = (): void => {
     const now = links()
     const text = JSON.stringify(now)
     if (text !== seen) {
       seen = text
-      senders.use(now)
-      listeners.use(now)
-      schedule.anew()
+      senders.setInterfaces(now)
+      listeners.setInterfaces(now)
+      schedule.reset()
     }
     for (;;) {
       const torrents = schedule.next(performance.now())
       if (torrents.length === 0) return
       const infoHashes = torrents.map((torrent) => Uint8Array.fromHex(torrent))
-      senders.say(group, (family) =>
+      senders.send(group, (family) =>
         encodeLocalAnnounce(hostHeader(group, family), { port: port(), infoHashes, cookie }),
       )
     }
@@ -83,10 +83,10 @@ export function openLocal({ port, groupPort = LSD_PORT, links = currentLinks }: 
   tick()
   const timer = setInterval(tick, TICK_MS)
   return {
-    follow(infoHashes, onPeers) {
+    subscribe(infoHashes, onPeers) {
       const torrents = infoHashes.map((infoHash) => infoHash.toHex())
       for (const torrent of torrents) {
-        followers.set(torrent, onPeers)
+        subscribers.set(torrent, onPeers)
         schedule.add(torrent)
       }
       batchTimer ??= setTimeout(() => {
@@ -96,8 +96,8 @@ export function openLocal({ port, groupPort = LSD_PORT, links = currentLinks }: 
       return () => {
         for (const torrent of torrents) {
           // The torrent may have been registered again since.
-          if (followers.get(torrent) !== onPeers) continue
-          followers.delete(torrent)
+          if (subscribers.get(torrent) !== onPeers) continue
+          subscribers.delete(torrent)
           schedule.remove(torrent)
         }
       }
@@ -126,7 +126,7 @@ class Listeners {
     this.onMessage = onMessage
   }
 
-  use(links: readonly Link[]): void {
+  setInterfaces(links: readonly Link[]): void {
     this.close()
     for (const family of [4, 6] as const) {
       const joined = links.filter((link) => link.family === family)

@@ -43,7 +43,7 @@ export class MulticastSenders {
   }
 
   /** Opens and closes sockets to match the given interfaces. */
-  use(links: readonly Link[]): void {
+  setInterfaces(links: readonly Link[]): void {
     const before = new Set(this.sockets.keys())
     for (const link of links) {
       const key = JSON.stringify(link)
@@ -55,14 +55,14 @@ export class MulticastSenders {
     }
   }
 
-  say(group: Group, bytes: (family: 4 | 6) => Uint8Array): void {
+  send(group: Group, bytes: (family: 4 | 6) => Uint8Array): void {
     // Send errors, such as from an unplugged cable, are ignored because messages repeat.
     for (const { link, socket } of this.sockets.values())
       void socket.then((open) => open?.send(bytes(link.family), group.port, group[link.family], () => {}))
   }
 
   close(): void {
-    this.use([])
+    this.setInterfaces([])
   }
 
   /** Resolves to null if the interface is gone or does not support multicast. */

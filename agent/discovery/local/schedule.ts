@@ -17,7 +17,7 @@ const REPEAT_MS = 4000
 
 export class LsdSchedule {
   /** Torrents not yet announced, in insertion order. */
-  private readonly fresh = new Set<string>()
+  private readonly unannounced = new Set<string>()
   /** Time of each torrent's last announce, oldest first. */
   private readonly announcedAt = new Map<string, number>()
   /** First announces that still have repeats pending. */
@@ -26,21 +26,21 @@ export class LsdSchedule {
   private countedMs = 0
 
   has(torrent: string): boolean {
-    return this.fresh.has(torrent) || this.announcedAt.has(torrent)
+    return this.unannounced.has(torrent) || this.announcedAt.has(torrent)
   }
 
   add(torrent: string): void {
-    if (!this.has(torrent)) this.fresh.add(torrent)
+    if (!this.has(torrent)) this.unannounced.add(torrent)
   }
 
   remove(torrent: string): void {
-    this.fresh.delete(torrent)
+    this.unannounced.delete(torrent)
     this.announcedAt.delete(torrent)
   }
 
   /** Marks all torrents as unannounced. Called when the network interfaces change. */
-  anew(): void {
-    for (const torrent of this.announcedAt.keys()) this.fresh.add(torrent)
+  reset(): void {
+    for (const torrent of this.announcedAt.keys()) this.unannounced.add(torrent)
     this.announcedAt.clear()
   }
 
@@ -55,10 +55,10 @@ export class LsdSchedule {
     // few.
     const max = Math.min(
       MAX_TORRENTS_PER_MESSAGE,
-      Math.ceil((this.fresh.size + this.announcedAt.size) / MAX_BURST),
+      Math.ceil((this.unannounced.size + this.announcedAt.size) / MAX_BURST),
     )
     const due: string[] = []
-    for (const torrent of this.fresh) {
+    for (const torrent of this.unannounced) {
       if (due.length === max) break
       due.push(torrent)
     }
@@ -68,8 +68,8 @@ export class LsdSchedule {
     }
     if (due.length === 0) return due
     if (
-      this.fresh.size + this.announcedAt.size <= MAX_TORRENTS_PER_MESSAGE &&
-      due.some((torrent) => this.fresh.has(torrent))
+      this.unannounced.size + this.announcedAt.size <= MAX_TORRENTS_PER_MESSAGE &&
+      due.some((torrent) => this.unannounced.has(torrent))
     )
       this.repeats.push({ torrents: due, left: REPEATS, dueMs: nowMs + REPEAT_MS })
     this.messages--

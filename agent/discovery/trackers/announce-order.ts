@@ -3,9 +3,9 @@
 // tracker would drop the peer until its next announce.
 
 /** A session that is sending `stopped`. */
-export type Departure = {
+export type StoppingSession = {
   /** Resolves when a later session may announce to this tracker URL. */
-  cleared(url: string): Promise<unknown>
+  whenCleared(url: string): Promise<unknown>
   /** Called when a later session of the torrent begins. */
   supersede(): void
   /** The tracker URLs that acknowledged `completed`, including those that still will. */
@@ -13,24 +13,24 @@ export type Departure = {
 }
 
 /** The sessions that are sending `stopped`, by info-hash. */
-export class Departures {
-  private readonly byHash = new Map<string, Set<Departure>>()
+export class StoppingSessions {
+  private readonly byHash = new Map<string, Set<StoppingSession>>()
 
   /** Returns the function that removes the departure. */
-  add(infoHashes: readonly Uint8Array[], departure: Departure): () => void {
+  add(infoHashes: readonly Uint8Array[], session: StoppingSession): () => void {
     const keys = infoHashes.map((infoHash) => infoHash.toHex())
-    for (const key of keys) this.byHash.set(key, (this.byHash.get(key) ?? new Set()).add(departure))
+    for (const key of keys) this.byHash.set(key, (this.byHash.get(key) ?? new Set()).add(session))
     return () => {
       for (const key of keys) {
-        const departures = this.byHash.get(key)
-        departures?.delete(departure)
-        if (departures?.size === 0) this.byHash.delete(key)
+        const sessions = this.byHash.get(key)
+        sessions?.delete(session)
+        if (sessions?.size === 0) this.byHash.delete(key)
       }
     }
   }
 
   /** Returns the departures that share an info-hash with these, oldest first. */
-  of(infoHashes: readonly Uint8Array[]): Departure[] {
+  sharingInfoHash(infoHashes: readonly Uint8Array[]): StoppingSession[] {
     return [...new Set(infoHashes.flatMap((infoHash) => [...(this.byHash.get(infoHash.toHex()) ?? [])]))]
   }
 }

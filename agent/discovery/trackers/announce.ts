@@ -16,10 +16,10 @@ import {
   encodeRequest,
   type Request,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { type Fetched, fetchWithin } from '../fetch.ts'
-import { hostPortOf, mayReferTo, type Reach } from '../address-policy.ts'
+import { type Fetched, fetchWithLimits } from '../fetch.ts'
+import { hostPortOf, mayReferTo, type AddressPolicy } from '../address-policy.ts'
 import type { TrackerRecords } from '../tracker-records.ts'
-import type { Hosts } from './hosts.ts'
+import type { TrackerHosts } from './hosts.ts'
 import type { PeerNames } from './peer-names.ts'
 import type { Signer } from './signer.ts'
 import type { AnnounceStats, Event, Reply } from './tiers.ts'
@@ -35,9 +35,9 @@ const EVENTS = { '': EVENT_NONE, started: EVENT_STARTED, completed: EVENT_COMPLE
 const MAX_TEXT_LENGTH = 300
 
 export type AnnounceContext = {
-  readonly reach: Reach
+  readonly addressPolicy: AddressPolicy
   readonly udp: UdpTrackers
-  readonly hosts: Hosts
+  readonly hosts: TrackerHosts
   readonly records: TrackerRecords
   readonly peerNames: PeerNames
   readonly agents: Readonly<Record<string, Agent>>
@@ -54,7 +54,7 @@ export type Announce = {
   readonly peerId: Uint8Array
   readonly port: number
   readonly event: Event
-  readonly facts: AnnounceStats
+  readonly stats: AnnounceStats
   readonly numwant: number
   /**
    * The `tracker id` values that this tracker returned, by infohash and address family. They are sent back in
@@ -84,11 +84,11 @@ export function trackerUrlError(url: string): string | null {
  * signature elsewhere. URLs with a passkey are never signed.
  */
 export const signerFor = (
-  { reach, signer }: AnnounceContext,
+  { addressPolicy, signer }: AnnounceContext,
   url: string,
   isPrivate: boolean,
 ): Signer | null =>
-  skepPasskeyOf(url) === null && ((isPrivate && signer?.forPrivate) || reach.isNamed(hostPortOf(url)!))
+  skepPasskeyOf(url) === null && ((isPrivate && signer?.forPrivate) || addressPolicy.isAllowlisted(hostPortOf(url)!))
     ? signer
     : null
 
@@ -98,8 +98,8 @@ export const signerFor = (
  */
 export async function announce(context: AnnounceContext, asked: Announce): Promise<Reply> {
   const hostPort = hostPortOf(asked.url)!
-  const urls = applyTrackerRecord(asked.url, await context.records.of(hostPort.host))
-  if (context.reach.isNamed(hostPort)) context.reach.name(urls)
+  const urls = applyTrackerRecord(asked.url, await context.records.lookup(hostPort.host))
+  if (context.addressPolicy.isAllowlisted(hostPort)) context.addressPolicy.allow(urls)
   const signer = signerFor(context, asked.url, asked.private)
   let reply: Reply = {
     kind: 'refused',
@@ -117,18 +117,18 @@ type SignedAnnounce = Announce & { readonly signer: Signer | null }
 
 async function announceAt(context: AnnounceContext, params: SignedAnnounce): Promise<Reply> {
   const hostPort = hostPortOf(params.url)!
-  const resolved = await context.reach.resolve(hostPort)
+  const resolved = await context.addressPolicy.resolve(hostPort)
   if (!resolved.ok) return { kind: 'silent', reason: resolved.reason }
   const { addresses } = resolved
   if (params.signal.aborted) return { kind: 'silent', reason: 'canceled' }
   // Only for UDP: unrelated HTTP trackers often share the address of one reverse proxy.
-  if (isUdp(params.url)) for (const address of addresses) context.hosts.join(hostPort.host, address)
+  if (isUdp(params.url)) for (const address of addresses) context.hosts.markSameTracker(hostPort.host, address)
   const families = ([4, 6] as const).filter((one) => addresses.some((a) => a.includes(':') === (one === 6)))
   const one = isUdp(params.url) ? announceUdp : announceHttp
   const replies = params.infoHashes.flatMap((infoHash) =>
     families.map((family) => {
-      const own = addresses.filter((address) => address.includes(':') === (family === 6))
-      return one(context, params, { infoHash, family, port: hostPort.port, addresses: own })
+      const ofFamily = addresses.filter((address) => address.includes(':') === (family === 6))
+      return one(context, params, { infoHash, family, port: hostPort.port, addresses: ofFamily })
     }),
   )
   for (const reply of replies) params.onRequest(reply)
@@ -154,15 +154,15 @@ async function mergeReplies(replies: readonly Promise<Reply>[]): Promise<Reply> 
       void reply.then((one) => {
         arrived.push(one)
         if (arrived.length === replies.length) done()
-        else if (one.kind === 'answered') setTimeout(done, MERGE_WINDOW_MS)
+        else if (one.kind === 'success') setTimeout(done, MERGE_WINDOW_MS)
       })
   })
-  const answered = arrived.filter((one) => one.kind === 'answered')
-  const maxOf = (value: (reply: (typeof answered)[number]) => number): number =>
-    Math.max(...answered.map(value))
-  if (answered.length > 0)
+  const successes = arrived.filter((one) => one.kind === 'success')
+  const maxOf = (value: (reply: (typeof successes)[number]) => number): number =>
+    Math.max(...successes.map(value))
+  if (successes.length > 0)
     return {
-      ...answered[0]!,
+      ...successes[0]!,
       intervalSeconds: maxOf((reply) => reply.intervalSeconds),
       seeders: maxOf((reply) => reply.seeders),
       leechers: maxOf((reply) => reply.leechers),
@@ -177,22 +177,22 @@ function announceUdp(
   target: AnnounceTarget,
 ): Promise<Reply> {
   const { promise, resolve } = Promise.withResolvers<Reply>()
-  const cancel = context.udp.ask({
+  const cancel = context.udp.send({
     endpoints: target.addresses.map((address) => ({ address, port: target.port })),
-    make: (connectionId, transactionId) => requestOf(context, params, target, connectionId, transactionId),
+    buildRequest: (connectionId, transactionId) => requestOf(context, params, target, connectionId, transactionId),
     done(outcome) {
       if (outcome.kind === 'error')
         resolve({ kind: 'refused', reason: sanitize(outcome.message), retrySeconds: null })
-      else if (outcome.kind !== 'answered' || outcome.answer.kind !== 'announce')
+      else if (outcome.kind !== 'success' || outcome.response.kind !== 'announce')
         resolve({
           kind: 'silent',
           reason: outcome.kind === 'unreachable' ? 'the host is unreachable' : 'no response',
         })
       else {
-        const { intervalSeconds, seeders, leechers, peers } = outcome.answer
+        const { intervalSeconds, seeders, leechers, peers } = outcome.response
         const peersCount = deliverPeers(params, peers, outcome.from.address)
         resolve({
-          ...{ kind: 'answered', intervalSeconds, minIntervalSeconds: null, warning: '' },
+          ...{ kind: 'success', intervalSeconds, minIntervalSeconds: null, warning: '' },
           ...{ seeders, leechers, peersCount, from: endpointOf(outcome.from) },
         })
       }
@@ -208,7 +208,7 @@ function announceUdp(
 
 function requestOf(
   context: AnnounceContext,
-  { url, peerId, port, event, facts, numwant, signer }: SignedAnnounce,
+  { url, peerId, port, event, stats, numwant, signer }: SignedAnnounce,
   { infoHash }: AnnounceTarget,
   connectionId: bigint,
   transactionId: number,
@@ -217,7 +217,7 @@ function requestOf(
   const { key } = context
   const request: Request = {
     ...{ kind: 'announce', connectionId, transactionId, infoHash, peerId, port, key, ip: 0 },
-    ...{ uploaded: BigInt(facts.uploaded), downloaded: BigInt(facts.downloaded), left: BigInt(facts.left) },
+    ...{ uploaded: BigInt(stats.uploaded), downloaded: BigInt(stats.downloaded), left: BigInt(stats.left) },
     ...{ event: EVENTS[event], numWant: numwant, urlData: new Uint8Array() },
   }
   const urlData = signer?.urlData(encodeRequest(request), pathname + search) ?? pathname + search
@@ -229,18 +229,18 @@ async function announceHttp(
   params: SignedAnnounce,
   target: AnnounceTarget,
 ): Promise<Reply> {
-  const { url, facts, numwant, peerId, port, signal, trackerIds } = params
+  const { url, stats, numwant, peerId, port, signal, trackerIds } = params
   // A partial seed announces `event=paused` (BEP 21). UDP (BEP 15) has no such event.
-  const event = params.event === '' && facts.partial === true ? 'paused' : params.event
+  const event = params.event === '' && stats.isPartialSeed === true ? 'paused' : params.event
   const { infoHash, family } = target
   const targetKey = `${Buffer.from(infoHash).toString('hex')} ${family}`
-  const query = announceQuery({ ...facts, infoHash, peerId, port, event, numwant, key: context.key })
-  const [whole] = url.split('#') as [string]
+  const query = announceQuery({ ...stats, infoHash, peerId, port, event, numwant, key: context.key })
+  const [withoutFragment] = url.split('#') as [string]
   const id = trackerIds.get(targetKey)
-  const asked = `${whole}${whole.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
-  const fetched = await fetchWithin(params.signer?.url(asked) ?? asked, {
-    ...{ reach: context.reach, agents: context.agents, family, signal, timeoutMs: HTTP_TIMEOUT_MS },
-    ...{ bytesMost: REPLY_LIMITS.bytes, headers: { 'user-agent': context.userAgent } },
+  const announce = `${withoutFragment}${withoutFragment.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
+  const fetched = await fetchWithLimits(params.signer?.url(announce) ?? announce, {
+    ...{ addressPolicy: context.addressPolicy, agents: context.agents, family, signal, timeoutMs: HTTP_TIMEOUT_MS },
+    ...{ maxBytes: REPLY_LIMITS.bytes, headers: { 'user-agent': context.userAgent } },
   })
   if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }
   const from = endpointOf({ address: fetched.address, port: target.port })
@@ -283,7 +283,7 @@ export function httpReply(
   const external = reply.externalIp === undefined ? null : externalIpText(reply.externalIp)
   if (external !== null) params.onExternalAddress(external)
   return {
-    ...{ kind: 'answered', intervalSeconds: reply.intervalSeconds, warning: sanitize(reply.warning ?? '') },
+    ...{ kind: 'success', intervalSeconds: reply.intervalSeconds, warning: sanitize(reply.warning ?? '') },
     ...{ minIntervalSeconds: reply.minIntervalSeconds ?? null },
     ...{ seeders: reply.complete ?? 0, leechers: reply.incomplete ?? 0 },
     peersCount: deliverPeers(params, reply.peers, address) + params.resolveNames(reply.peers),
@@ -297,10 +297,10 @@ function deliverPeers(
   peers: readonly Peer[],
   from: string,
 ): number {
-  const good = peers.filter(({ address, port }) => port > 0 && mayReferTo(from, address))
-  if (good.length > 0 && params.event !== 'stopped')
-    params.onPeers(good.map(({ address, port }) => ({ address, port })))
-  return good.length
+  const usable = peers.filter(({ address, port }) => port > 0 && mayReferTo(from, address))
+  if (usable.length > 0 && params.event !== 'stopped')
+    params.onPeers(usable.map(({ address, port }) => ({ address, port })))
+  return usable.length
 }
 
 /** Sanitizes untrusted text for display: removes control characters and truncates it. */

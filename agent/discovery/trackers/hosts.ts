@@ -5,11 +5,11 @@
 /** Maximum number of hosts remembered. The groups are cleared when it is reached. */
 const MAX_HOSTS = 10_000
 
-export class Hosts {
+export class TrackerHosts {
   private readonly parents = new Map<string, string>()
-  private readonly silent = new Set<string>()
+  private readonly unresponsive = new Set<string>()
 
-  join(a: string, b: string): void {
+  markSameTracker(a: string, b: string): void {
     if (this.parents.size >= MAX_HOSTS) this.parents.clear()
     const [first, second] = [this.rootOf(a), this.rootOf(b)]
     if (first !== second) this.parents.set(first, second)
@@ -19,7 +19,7 @@ export class Hosts {
    * True if both hosts belong to one tracker. Replicas serve the same peers, so failover between them can be
    * quick.
    */
-  same(a: string, b: string): boolean {
+  isSameTracker(a: string, b: string): boolean {
     return this.rootOf(a) === this.rootOf(b)
   }
 
@@ -27,14 +27,14 @@ export class Hosts {
    * Marks an endpoint as unresponsive or not. The key includes the port, because processes on one host fail
    * independently.
    */
-  setSilent(endpoint: string, is: boolean): void {
-    if (!is) this.silent.delete(endpoint)
-    else if (this.silent.size < MAX_HOSTS) this.silent.add(endpoint)
+  setUnresponsive(endpoint: string, isUnresponsive: boolean): void {
+    if (!isUnresponsive) this.unresponsive.delete(endpoint)
+    else if (this.unresponsive.size < MAX_HOSTS) this.unresponsive.add(endpoint)
   }
 
   /** True if the endpoint is unresponsive, in which case the next tracker is tried without waiting for it. */
-  isSilent(endpoint: string): boolean {
-    return this.silent.has(endpoint)
+  isUnresponsive(endpoint: string): boolean {
+    return this.unresponsive.has(endpoint)
   }
 
   private rootOf(host: string): string {

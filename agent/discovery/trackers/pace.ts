@@ -17,8 +17,8 @@ export type Urgency = 'leaving' | 'leecher' | 'seeder'
 type TrackerQueue = {
   readonly waiting: Readonly<Record<Urgency, (() => void)[]>>
   /** Earliest time for the next request. */
-  freeMs: number
-  waking: boolean
+  nextSlotMs: number
+  timerPending: boolean
 }
 
 export class AnnouncePacer {
@@ -30,30 +30,30 @@ export class AnnouncePacer {
   }
 
   /** Queues `go` for the tracker. It runs synchronously if the tracker is idle. */
-  take(tracker: string, urgency: Urgency, go: () => void): void {
+  schedule(tracker: string, urgency: Urgency, send: () => void): void {
     let queue = this.queues.get(tracker)
     if (queue === undefined) {
-      queue = { waiting: { leaving: [], leecher: [], seeder: [] }, freeMs: 0, waking: false }
+      queue = { waiting: { leaving: [], leecher: [], seeder: [] }, nextSlotMs: 0, timerPending: false }
       this.queues.set(tracker, queue)
     }
-    queue.waiting[urgency].push(go)
-    if (!queue.waking) this.serve(tracker, queue)
+    queue.waiting[urgency].push(send)
+    if (!queue.timerPending) this.runDue(tracker, queue)
   }
 
-  private serve(tracker: string, queue: TrackerQueue): void {
+  private runDue(tracker: string, queue: TrackerQueue): void {
     const { leaving, leecher, seeder } = queue.waiting
-    queue.waking = false
-    while (queue.freeMs <= this.clock.now()) {
+    queue.timerPending = false
+    while (queue.nextSlotMs <= this.clock.now()) {
       const gapMs = leaving.length > 0 ? LEAVING_GAP_MS : GAP_MS
-      const go = leaving.shift() ?? leecher.shift() ?? seeder.shift()
-      if (go === undefined) {
+      const send = leaving.shift() ?? leecher.shift() ?? seeder.shift()
+      if (send === undefined) {
         this.queues.delete(tracker)
         return
       }
-      queue.freeMs = this.clock.now() + gapMs
-      go()
+      queue.nextSlotMs = this.clock.now() + gapMs
+      send()
     }
-    queue.waking = true
-    this.clock.after(queue.freeMs - this.clock.now(), () => this.serve(tracker, queue))
+    queue.timerPending = true
+    this.clock.after(queue.nextSlotMs - this.clock.now(), () => this.runDue(tracker, queue))
   }
 }

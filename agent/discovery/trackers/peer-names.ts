@@ -30,11 +30,11 @@ export class PeerNames {
     signal: AbortSignal,
     onPeers: (peers: readonly Peer[]) => void,
   ): number {
-    const named = peers
+    const withHostName = peers
       .filter(({ address, port }) => port > 0 && HOST_NAME.test(address))
       .slice(0, Math.min(MAX_PER_RESPONSE, MAX_QUEUED - this.queued))
-    this.queued += named.length
-    for (const { address: host, port } of named)
+    this.queued += withHostName.length
+    for (const { address: host, port } of withHostName)
       this.queue = this.queue.then(async () => {
         const addresses = signal.aborted ? [] : await this.lookup(host)
         this.queued--
@@ -42,6 +42,6 @@ export class PeerNames {
         if (allowed.length > 0 && !signal.aborted)
           onPeers(allowed.slice(0, MAX_ADDRESSES_PER_NAME).map((address) => ({ address, port })))
       })
-    return named.length
+    return withHostName.length
   }
 }

@@ -9,7 +9,7 @@ import { deflateSync } from 'node:zlib'
 import { encode, latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
-import { newReach } from '../address-policy.ts'
+import { newAddressPolicy } from '../address-policy.ts'
 import { PeerNames } from './peer-names.ts'
 import { openTrackers } from './trackers.ts'
 
@@ -17,7 +17,7 @@ const PEER = { address: '127.0.0.1', port: 7001 }
 
 /** Announces to `url`. Resolves with the first peers, or rejects with the error that the user would see. */
 function peersFrom(t: TestContext, url: string): Promise<readonly Peer[]> {
-  const trackers = openTrackers({ reach: newReach([url]), key: 1, port: () => 7002, userAgent: 'Skep/test' })
+  const trackers = openTrackers({ addressPolicy: newAddressPolicy([url]), key: 1, port: () => 7002, userAgent: 'Skep/test' })
   t.after(() => trackers.stop())
   return new Promise((onPeers, reject) => {
     const torrent = trackers.add({
@@ -25,7 +25,7 @@ function peersFrom(t: TestContext, url: string): Promise<readonly Peer[]> {
       infoHashes: [new Uint8Array(20)],
       tiers: [[url]],
       private: false,
-      facts: () => ({ uploaded: 0, downloaded: 0, left: 1, wanted: 30 }),
+      stats: () => ({ uploaded: 0, downloaded: 0, left: 1, peersWanted: 30 }),
       onPeers,
       onState() {
         const { state, message } = torrent.view()[0]!

@@ -3,7 +3,7 @@
 // used.
 
 import { decodeScrapeReply, scrapeQuery, scrapeUrl } from '@skep/wire/tracker/http-tracker.ts'
-import { fetchWithin } from '../fetch.ts'
+import { fetchWithLimits } from '../fetch.ts'
 import { hostPortOf } from '../address-policy.ts'
 import { type AnnounceContext, signerFor, trackerUrlError } from './announce.ts'
 
@@ -22,16 +22,16 @@ export type SwarmCounts = { readonly seeders: number; readonly leechers: number 
 type ScrapeEntry = {
   readonly infoHash: Uint8Array
   readonly urls: readonly string[]
-  readonly told: (url: string, counts: SwarmCounts) => void
+  readonly onCounts: (url: string, counts: SwarmCounts) => void
   /** Index of the URL to try next. */
-  at: number
+  urlIndex: number
   /** Infinity while a scrape is in flight. */
   dueMs: number
 }
 
 export class Scrapes {
   private readonly context: AnnounceContext
-  private readonly followed = new Set<ScrapeEntry>()
+  private readonly entries = new Set<ScrapeEntry>()
   private readonly stopping = new AbortController()
   private readonly timer = setInterval(() => this.scrapeDue(), TICK_MS)
   private batchTimer: NodeJS.Timeout | undefined
@@ -44,12 +44,12 @@ export class Scrapes {
    * Starts scraping a torrent. `urls` are announce URLs in order of preference. Returns a function that stops
    * it.
    */
-  follow(infoHash: Uint8Array, urls: readonly string[], told: ScrapeEntry['told']): () => void {
+  subscribe(infoHash: Uint8Array, urls: readonly string[], onCounts: ScrapeEntry['onCounts']): () => void {
     const usable = urls.filter((url) => trackerUrlError(url) === null)
-    const asked: ScrapeEntry = { infoHash, urls: usable, told, at: 0, dueMs: 0 }
-    if (usable.length > 0) this.followed.add(asked)
+    const entry: ScrapeEntry = { infoHash, urls: usable, onCounts, urlIndex: 0, dueMs: 0 }
+    if (usable.length > 0) this.entries.add(entry)
     this.scheduleBatch()
-    return () => this.followed.delete(asked)
+    return () => this.entries.delete(entry)
   }
 
   stop(): void {
@@ -66,8 +66,8 @@ export class Scrapes {
   }
 
   private scrapeDue(): void {
-    const due = [...this.followed].filter(({ dueMs }) => dueMs <= performance.now())
-    for (const [url, torrents] of Map.groupBy(due, ({ urls, at }) => urls[at]!))
+    const due = [...this.entries].filter(({ dueMs }) => dueMs <= performance.now())
+    for (const [url, torrents] of Map.groupBy(due, ({ urls, urlIndex }) => urls[urlIndex]!))
       for (let from = 0; from < torrents.length; from += MAX_TORRENTS_PER_REQUEST)
         void this.scrapeBatch(url, torrents.slice(from, from + MAX_TORRENTS_PER_REQUEST))
   }
@@ -75,50 +75,50 @@ export class Scrapes {
   private async scrapeBatch(url: string, torrents: readonly ScrapeEntry[]): Promise<void> {
     for (const one of torrents) one.dueMs = Number.POSITIVE_INFINITY
     const infoHashes = torrents.map(({ infoHash }) => infoHash)
-    const counts = await (/^udp:/i.test(url) ? this.byUdp(url, infoHashes) : this.byHttp(url, infoHashes))
+    const counts = await (/^udp:/i.test(url) ? this.scrapeUdp(url, infoHashes) : this.scrapeHttp(url, infoHashes))
     if (this.stopping.signal.aborted) return
     for (const [i, one] of torrents.entries()) {
       const result = counts?.[i]
-      if (result === undefined) one.at = (one.at + 1) % one.urls.length
+      if (result === undefined) one.urlIndex = (one.urlIndex + 1) % one.urls.length
       // Try the next tracker immediately. After the last one, start over at the next interval.
-      one.dueMs = performance.now() + (result === undefined && one.at > 0 ? 0 : SCRAPE_INTERVAL_MS)
-      if (result !== undefined && this.followed.has(one)) one.told(url, result)
+      one.dueMs = performance.now() + (result === undefined && one.urlIndex > 0 ? 0 : SCRAPE_INTERVAL_MS)
+      if (result !== undefined && this.entries.has(one)) one.onCounts(url, result)
     }
     if (counts === null) this.scheduleBatch()
   }
 
   /** Returns null if there is no valid response. */
-  private async byUdp(url: string, infoHashes: Uint8Array[]): Promise<readonly SwarmCounts[] | null> {
+  private async scrapeUdp(url: string, infoHashes: Uint8Array[]): Promise<readonly SwarmCounts[] | null> {
     const hostPort = hostPortOf(url)!
-    const resolved = await this.context.reach.resolve(hostPort)
+    const resolved = await this.context.addressPolicy.resolve(hostPort)
     if (!resolved.ok || this.stopping.signal.aborted) return null
     return await new Promise((resolve) => {
-      this.context.udp.ask({
+      this.context.udp.send({
         endpoints: resolved.addresses.map((address) => ({ address, port: hostPort.port })),
-        make: (connectionId, transactionId) => ({ kind: 'scrape', connectionId, transactionId, infoHashes }),
+        buildRequest: (connectionId, transactionId) => ({ kind: 'scrape', connectionId, transactionId, infoHashes }),
         done: (outcome) =>
           resolve(
-            outcome.kind === 'answered' && outcome.answer.kind === 'scrape' ? outcome.answer.counts : null,
+            outcome.kind === 'success' && outcome.response.kind === 'scrape' ? outcome.response.counts : null,
           ),
       })
     })
   }
 
-  private async byHttp(
+  private async scrapeHttp(
     url: string,
     infoHashes: Uint8Array[],
   ): Promise<readonly (SwarmCounts | undefined)[] | null> {
-    const asked = scrapeUrl(url.split('#')[0]!)
-    if (asked === null) return null
-    const { reach, agents, userAgent } = this.context
-    const whole = `${asked}${asked.includes('?') ? '&' : '?'}${scrapeQuery(infoHashes)}`
-    const fetched = await fetchWithin(signerFor(this.context, url, false)?.url(whole) ?? whole, {
+    const entry = scrapeUrl(url.split('#')[0]!)
+    if (entry === null) return null
+    const { addressPolicy, agents, userAgent } = this.context
+    const fullUrl = `${entry}${entry.includes('?') ? '&' : '?'}${scrapeQuery(infoHashes)}`
+    const fetched = await fetchWithLimits(signerFor(this.context, url, false)?.url(fullUrl) ?? fullUrl, {
       ...{
-        reach,
+        addressPolicy,
         agents,
         signal: this.stopping.signal,
         timeoutMs: HTTP_TIMEOUT_MS,
-        bytesMost: MAX_RESPONSE_BYTES,
+        maxBytes: MAX_RESPONSE_BYTES,
       },
       headers: { 'user-agent': userAgent },
     })

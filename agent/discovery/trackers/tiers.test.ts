@@ -10,9 +10,9 @@ import { type AnnounceStats, type PendingAnnounce, type Reply, Tiers } from './t
 
 const FOLDER = new URL('testdata/', import.meta.url)
 
-type Behaviour = { reply: Reply; afterMs: number }
-const answered = (c?: Case): Reply => ({
-  kind: 'answered',
+type Behavior = { reply: Reply; afterMs: number }
+const successReply = (c?: Case): Reply => ({
+  kind: 'success',
   intervalSeconds: c === undefined ? 1800 : integerOption(c, 'interval', 1800),
   minIntervalSeconds: c?.options.has('min') ? integerOption(c, 'min') : null,
   from: '192.0.2.1:6969',
@@ -23,48 +23,48 @@ const answered = (c?: Case): Reply => ({
 class World {
   readonly clock = new VirtualClock()
   readonly lines: string[] = []
-  readonly behaviours = new Map<string, Behaviour>()
+  readonly behaviors = new Map<string, Behavior>()
   readonly tiers: Tiers
-  facts: AnnounceStats = { uploaded: 0, downloaded: 0, left: 100, wanted: 50 }
+  stats: AnnounceStats = { uploaded: 0, downloaded: 0, left: 100, peersWanted: 50 }
   /** Trackers that other torrents have found unresponsive. */
-  readonly silent = new Set<string>()
-  onAsk: (ask: PendingAnnounce) => void = () => {}
+  readonly isUnresponsive = new Set<string>()
+  onAnnounce: (announce: PendingAnnounce) => void = () => {}
   private generation = 0
 
   constructor(isPrivate: boolean, random01: () => number) {
     // Trackers r1, r2, ... are replicas of one cluster.
     this.tiers = new Tiers(isPrivate, random01, {
-      same: (a, b) => a === b || (a.startsWith('r') && b.startsWith('r')),
-      silent: (url) => this.silent.has(url),
+      isSameTracker: (a, b) => a === b || (a.startsWith('r') && b.startsWith('r')),
+      isUnresponsive: (url) => this.isUnresponsive.has(url),
     })
   }
 
-  say(text: string): void {
+  log(text: string): void {
     this.lines.push(`${(this.clock.now() / 1000).toFixed(1).padStart(7)}  ${text}`)
   }
 
-  turn(): void {
+  sendDue(): void {
     const generation = ++this.generation
-    for (const ask of this.tiers.due(this.clock.now(), this.facts)) this.ask(ask)
-    const next = this.tiers.nextMs(this.clock.now(), this.facts)
+    for (const announce of this.tiers.takeDue(this.clock.now(), this.stats)) this.send(announce)
+    const next = this.tiers.nextMs(this.clock.now(), this.stats)
     if (next < Number.POSITIVE_INFINITY)
-      this.clock.after(next - this.clock.now(), () => generation === this.generation && this.turn())
+      this.clock.after(next - this.clock.now(), () => generation === this.generation && this.sendDue())
   }
 
-  private ask(ask: PendingAnnounce): void {
-    const { url } = ask.tracker
-    const { reply, afterMs } = this.behaviours.get(url) ?? { reply: answered(), afterMs: 100 }
-    this.say(`asks ${url}${ask.event === '' ? '' : `: ${ask.event}`}`)
-    this.onAsk(ask)
-    this.tiers.asked(ask.tracker, this.clock.now())
+  private send(announce: PendingAnnounce): void {
+    const { url } = announce.tracker
+    const { reply, afterMs } = this.behaviors.get(url) ?? { reply: successReply(), afterMs: 100 }
+    this.log(`asks ${url}${announce.event === '' ? '' : `: ${announce.event}`}`)
+    this.onAnnounce(announce)
+    this.tiers.recordSent(announce.tracker, this.clock.now())
     this.clock.after(afterMs, () => {
-      if (reply.kind !== 'answered') this.say(`${url} ${reply.kind === 'silent' ? 'is silent' : 'refuses'}`)
-      this.tiers.heard(ask, reply, this.clock.now(), this.facts)
-      this.turn()
+      if (reply.kind !== 'success') this.log(`${url} ${reply.kind === 'silent' ? 'is silent' : 'refuses'}`)
+      this.tiers.recordReply(announce, reply, this.clock.now(), this.stats)
+      this.sendDue()
     })
   }
 
-  pass(ms: number): void {
+  advance(ms: number): void {
     const end = this.clock.now() + ms
     this.clock.after(ms, () => {})
     while (this.clock.next() <= end) this.clock.step()
@@ -72,7 +72,7 @@ class World {
 }
 
 const reply = (c: Case): Reply => {
-  if (c.words[1] === 'answers') return answered(c)
+  if (c.words[1] === 'answers') return successReply(c)
   if (c.words[1] === 'silent') return { kind: 'silent', reason: '' }
   const retry = c.options.get('retry')
   return {
@@ -95,32 +95,32 @@ for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-'
       tracker(c) {
         const silent = c.words[1] === 'silent'
         const afterMs = integerOption(c, 'after', silent ? 45_000 : 100)
-        world.behaviours.set(c.words[0]!, { reply: reply(c), afterMs })
+        world.behaviors.set(c.words[0]!, { reply: reply(c), afterMs })
       },
-      facts(c) {
-        world.facts = {
-          ...world.facts,
+      stats(c) {
+        world.stats = {
+          ...world.stats,
           left: integerOption(c, 'left', 100),
-          wanted: integerOption(c, 'wanted', 50),
+          peersWanted: integerOption(c, 'wanted', 50),
         }
-        world.turn()
+        world.sendDue()
       },
-      pass(c) {
-        world.turn()
-        world.pass(Number(c.words[0]) * 1000)
+      advance(c) {
+        world.sendDue()
+        world.advance(Number(c.words[0]) * 1000)
       },
       completed() {
-        world.facts = { ...world.facts, left: 0, wanted: 0 }
+        world.stats = { ...world.stats, left: 0, peersWanted: 0 }
         world.tiers.completed()
-        world.turn()
+        world.sendDue()
       },
-      silent: (c) => void world.silent.add(c.words[0]!),
-      again() {
-        world.tiers.again(world.clock.now())
-        world.turn()
+      isUnresponsive: (c) => void world.isUnresponsive.add(c.words[0]!),
+      reannounce() {
+        world.tiers.reannounce(world.clock.now())
+        world.sendDue()
       },
-      leave() {
-        world.say(`stopped to: ${world.tiers.leave().map(({ url }) => url)}`)
+      endSession() {
+        world.log(`stopped to: ${world.tiers.endSession().map(({ url }) => url)}`)
       },
     }
     await runCases(new URL(file, FOLDER), (c) => {
@@ -136,26 +136,26 @@ function runRandomScenario(seed: number): void {
   const urls = ['a', 'b', 'c', 'd', 'r1', 'r2', 'r3'].slice(0, random.between(1, 7))
   const tiers = urls
     .map((url) => [url])
-    .reduce<string[][]>((made, tier) => {
-      if (made.length > 0 && random.chance(0.4)) made.at(-1)!.push(...tier)
-      else made.push(tier)
-      return made
+    .reduce<string[][]>((result, tier) => {
+      if (result.length > 0 && random.chance(0.4)) result.at(-1)!.push(...tier)
+      else result.push(tier)
+      return result
     }, [])
   world.tiers.set(tiers, () => null)
   const change = (): void => {
     const interval = random.between(60, 3600)
     const success: Reply = {
-      ...(answered() as Reply & { kind: 'answered' }),
+      ...(successReply() as Reply & { kind: 'success' }),
       intervalSeconds: interval,
       peersCount: random.below(3),
     }
-    const reply = random.chance(0.6) ? success : random.chance(0.5) ? silent : refuses
-    world.behaviours.set(random.pick(urls), { reply, afterMs: random.chance(0.2) ? 40_000 : 100 })
+    const reply = random.chance(0.6) ? success : random.chance(0.5) ? silent : failureReply
+    world.behaviors.set(random.pick(urls), { reply, afterMs: random.chance(0.2) ? 40_000 : 100 })
   }
   const known = new Map<string, { untilMs: number; completed: number }>()
   let completions = 0
-  world.onAsk = ({ tracker, event }) => {
-    const { reply, afterMs } = world.behaviours.get(tracker.url) ?? { reply: answered(), afterMs: 100 }
+  world.onAnnounce = ({ tracker, event }) => {
+    const { reply, afterMs } = world.behaviors.get(tracker.url) ?? { reply: successReply(), afterMs: 100 }
     const now = world.clock.now()
     const before = known.get(tracker.url)
     const label = `seed ${seed}, ${now / 1000} s: ${tracker.url}`
@@ -167,7 +167,7 @@ function runRandomScenario(seed: number): void {
     if (event === '') assert.ok(now >= before!.untilMs, `${label}: announced before the interval elapsed`)
     if (event === 'completed') assert.equal(before?.completed ?? 0, 0, `${label}: completed twice`)
     // A failing tracker may be retried before its interval ends.
-    if (reply.kind !== 'answered') {
+    if (reply.kind !== 'success') {
       if (before !== undefined) before.untilMs = 0
       return
     }
@@ -177,30 +177,30 @@ function runRandomScenario(seed: number): void {
       known.set(tracker.url, { untilMs: now + reply.intervalSeconds * 1000, completed })
     })
   }
-  world.turn()
+  world.sendDue()
   for (let i = 0; i < 30; i++) {
     if (random.chance(0.7)) change()
     if (i === 15) {
-      world.facts = { ...world.facts, left: 0, wanted: 0 }
+      world.stats = { ...world.stats, left: 0, peersWanted: 0 }
       world.tiers.completed()
-      world.turn()
+      world.sendDue()
     }
-    world.pass(random.exponential(600_000))
+    world.advance(random.exponential(600_000))
   }
-  for (const url of urls) world.behaviours.set(url, { reply: answered(), afterMs: 100 })
-  world.pass(7_200_000)
+  for (const url of urls) world.behaviors.set(url, { reply: successReply(), afterMs: 100 })
+  world.advance(7_200_000)
   assert.ok(completions > 0, `seed ${seed}: no tracker received completed`)
   assert.ok(
     world.tiers.trackers.some(({ state }) => state === 'working'),
     `seed ${seed}: no tracker works`,
   )
-  const stoppedUrls = world.tiers.leave().map(({ url }) => url)
+  const stoppedUrls = world.tiers.endSession().map(({ url }) => url)
   for (const url of known.keys())
     assert.ok(stoppedUrls.includes(url), `seed ${seed}: ${url} did not receive stopped`)
 }
 
 const silent: Reply = { kind: 'silent', reason: '' }
-const refuses: Reply = { kind: 'refused', reason: '', retrySeconds: null }
+const failureReply: Reply = { kind: 'refused', reason: '', retrySeconds: null }
 
 test('with random trackers, respects intervals, sends completed once and sends stopped to every joined tracker', () => {
   for (let seed = 1; seed <= 60; seed++) runRandomScenario(seed)

@@ -13,16 +13,16 @@ export type AnnounceStats = {
   /** Bytes still missing. 0 means the torrent is seeding. */
   readonly left: number
   /** True for a partial seed (BEP 21), whose missing pieces are all unwanted. */
-  readonly partial?: boolean
+  readonly isPartialSeed?: boolean
   /** Number of additional peers wanted. */
-  readonly wanted: number
+  readonly peersWanted: number
 }
 
 export type Event = 'started' | 'completed' | 'stopped' | ''
 
 export type Reply =
   | {
-      readonly kind: 'answered'
+      readonly kind: 'success'
       readonly intervalSeconds: number
       /** Null if the tracker sent no `min interval`. */
       readonly minIntervalSeconds: number | null
@@ -43,29 +43,29 @@ export type Tracker = {
   /**
    * `queued`: an announce is waiting to be sent. `unusable`: the URL is unsupported, and `message` says why.
    */
-  state: 'idle' | 'queued' | 'asking' | 'working' | 'failing' | 'unusable'
+  state: 'idle' | 'queued' | 'announcing' | 'working' | 'failing' | 'unusable'
   /** Warning or error from the last announce, for display. */
   message: string
   /** Endpoint of the last successful response (see `Reply.from`), or empty if there was none. */
-  answeredBy: string
+  lastEndpoint: string
   seeders: number
   leechers: number
   peersCount: number
   /** Time of the last announce, or -Infinity if there was none. */
-  askedMs: number
+  announcedAtMs: number
   /** Time at which the next announce is due. */
   dueMs: number
   /** Earliest time for a forced re-announce. */
   earliestMs: number
   failures: number
   /** True if the tracker may list this peer and must receive `stopped`. */
-  joined: boolean
+  isRegistered: boolean
   /** True if the tracker still has to receive `completed`. */
-  owed: boolean
+  needsCompleted: boolean
 }
 
 const NEVER = Number.POSITIVE_INFINITY
-const LONG_AGO = Number.NEGATIVE_INFINITY
+const NEVER_ANNOUNCED = Number.NEGATIVE_INFINITY
 const DAY_MS = 86_400_000
 /** Retry delay after n earlier failures is this times 2^n, as in BEP 15, up to the maximum. */
 const RETRY_MS = 15_000
@@ -85,25 +85,25 @@ const MAX_TRACKERS = 64
 /** Knowledge about trackers that is shared between torrents. */
 export type SharedTrackerInfo = {
   /** True if both URLs lead to replicas of one tracker. */
-  same(a: string, b: string): boolean
+  isSameTracker(a: string, b: string): boolean
   /** True if the tracker is currently unresponsive. */
-  silent(url: string): boolean
+  isUnresponsive(url: string): boolean
 }
 
 export type PendingAnnounce = { readonly tracker: Tracker; readonly event: Event }
 
 export class Tiers {
   trackers: Tracker[] = []
-  private completion: 'none' | 'untold' | 'told' = 'none'
+  private completion: 'none' | 'pending' | 'acknowledged' = 'none'
   private readonly isPrivate: boolean
   private readonly randomUnit: () => number
-  private readonly known: SharedTrackerInfo
+  private readonly shared: SharedTrackerInfo
 
   /** The second argument returns a random number in [0, 1). */
   constructor(isPrivate: boolean, randomUnit: () => number, known: SharedTrackerInfo) {
     this.isPrivate = isPrivate
     this.randomUnit = randomUnit
-    this.known = known
+    this.shared = known
   }
 
   /**
@@ -121,8 +121,8 @@ export class Tiers {
       for (const url of this.shuffled(urls)) {
         if (updated.has(url) || updated.size === MAX_TRACKERS) continue
         const known = old.get(url)
-        const stays = known !== undefined && (known.joined || !reset.includes(url))
-        const tracker = stays ? known : newTracker(url, refusal(url))
+        const keepsState = known !== undefined && (known.isRegistered || !reset.includes(url))
+        const tracker = keepsState ? known : newTracker(url, refusal(url))
         tracker.tier = tier
         updated.set(url, tracker)
       }
@@ -134,17 +134,17 @@ export class Tiers {
    * Returns the announces to send now and marks their trackers `queued`. The caller must follow up with
    * `asked` and `heard`.
    */
-  due(nowMs: number, stats: AnnounceStats): PendingAnnounce[] {
+  takeDue(nowMs: number, stats: AnnounceStats): PendingAnnounce[] {
     const announces: PendingAnnounce[] = []
     const enqueue = (tracker: Tracker): void => {
       tracker.state = 'queued'
       // Many trackers count a download only if `completed` arrives before they see the peer as a seeder.
-      const first = this.completion === 'untold' ? 'completed' : 'started'
-      announces.push({ tracker, event: !tracker.joined ? first : tracker.owed ? 'completed' : '' })
+      const first = this.completion === 'pending' ? 'completed' : 'started'
+      announces.push({ tracker, event: !tracker.isRegistered ? first : tracker.needsCompleted ? 'completed' : '' })
     }
-    for (const tracker of this.trackers) if (tracker.owed && tracker.state === 'working') enqueue(tracker)
+    for (const tracker of this.trackers) if (tracker.needsCompleted && tracker.state === 'working') enqueue(tracker)
     for (const tracker of this.walk(nowMs, stats))
-      if (tracker.state !== 'queued' && tracker.state !== 'asking' && tracker.dueMs <= nowMs) enqueue(tracker)
+      if (tracker.state !== 'queued' && tracker.state !== 'announcing' && tracker.dueMs <= nowMs) enqueue(tracker)
     return announces
   }
 
@@ -153,48 +153,48 @@ export class Tiers {
     let next = NEVER
     for (const tracker of this.walk(nowMs, stats)) {
       if (tracker.state === 'queued') continue
-      const at = tracker.state === 'asking' ? this.failoverAtMs(tracker) : tracker.dueMs
+      const at = tracker.state === 'announcing' ? this.failoverAtMs(tracker) : tracker.dueMs
       if (at > nowMs) next = Math.min(next, at)
-      else if (tracker.state !== 'asking') return nowMs
+      else if (tracker.state !== 'announcing') return nowMs
     }
     return next
   }
 
   /** Records that the announce is being sent. */
-  asked(tracker: Tracker, nowMs: number): void {
-    tracker.state = 'asking'
-    tracker.askedMs = nowMs
+  recordSent(tracker: Tracker, nowMs: number): void {
+    tracker.state = 'announcing'
+    tracker.announcedAtMs = nowMs
   }
 
-  heard({ tracker, event }: PendingAnnounce, reply: Reply, nowMs: number, stats: AnnounceStats): void {
-    if (reply.kind !== 'answered') {
+  recordReply({ tracker, event }: PendingAnnounce, reply: Reply, nowMs: number, stats: AnnounceStats): void {
+    if (reply.kind !== 'success') {
       this.failed(tracker, reply, nowMs)
       return
     }
     const minIntervalMs = Math.min(DAY_MS, Math.max(MIN_INTERVAL_MS, (reply.minIntervalSeconds ?? 0) * 1000))
     const intervalMs = Math.max(minIntervalMs, Math.min(DAY_MS, reply.intervalSeconds * 1000))
     Object.assign(tracker, {
-      ...{ state: 'working', failures: 0, joined: true, message: reply.warning, answeredBy: reply.from },
+      ...{ state: 'working', failures: 0, isRegistered: true, message: reply.warning, lastEndpoint: reply.from },
       ...{ seeders: reply.seeders, leechers: reply.leechers, peersCount: reply.peersCount },
     })
     // If peers are needed and none were returned, re-announce after `min interval`.
-    const soon = returnedNoPeers(tracker, stats) && reply.minIntervalSeconds !== null
-    tracker.dueMs = tracker.askedMs + (soon ? minIntervalMs : intervalMs) * (1 + this.randomUnit() * JITTER)
+    const retryEarly = returnedNoPeers(tracker, stats) && reply.minIntervalSeconds !== null
+    tracker.dueMs = tracker.announcedAtMs + (retryEarly ? minIntervalMs : intervalMs) * (1 + this.randomUnit() * JITTER)
     tracker.earliestMs =
-      tracker.askedMs +
+      tracker.announcedAtMs +
       (reply.minIntervalSeconds === null ? Math.min(intervalMs, DEFAULT_MIN_INTERVAL_MS) : minIntervalMs)
     if (event === 'completed') {
-      this.completion = 'told'
+      this.completion = 'acknowledged'
       // A tracker that is not working now may be a replica of this one and would count the download twice.
       for (const other of this.trackers)
-        if (other === tracker || other.state !== 'working') other.owed = false
-    } else if (event === 'started' && this.completion === 'untold') tracker.owed = true
-    const rest = this.trackers.filter((one) => one !== tracker)
-    const front = rest.findIndex(({ tier }) => tier >= tracker.tier)
-    this.trackers = rest.toSpliced(front < 0 ? rest.length : front, 0, tracker)
+        if (other === tracker || other.state !== 'working') other.needsCompleted = false
+    } else if (event === 'started' && this.completion === 'pending') tracker.needsCompleted = true
+    const others = this.trackers.filter((one) => one !== tracker)
+    const front = others.findIndex(({ tier }) => tier >= tracker.tier)
+    this.trackers = others.toSpliced(front < 0 ? others.length : front, 0, tracker)
   }
 
-  private failed(tracker: Tracker, reply: Exclude<Reply, { kind: 'answered' }>, nowMs: number): void {
+  private failed(tracker: Tracker, reply: Exclude<Reply, { kind: 'success' }>, nowMs: number): void {
     const backoffMs = Math.min(MAX_RETRY_MS, RETRY_MS * 2 ** tracker.failures++)
     const requestedSeconds =
       reply.kind === 'refused' && reply.retrySeconds !== null ? reply.retrySeconds : null
@@ -217,12 +217,12 @@ export class Tiers {
    */
   completed(): void {
     if (this.completion !== 'none') return
-    this.completion = 'untold'
-    for (const tracker of this.trackers) tracker.owed = tracker.joined
+    this.completion = 'pending'
+    for (const tracker of this.trackers) tracker.needsCompleted = tracker.isRegistered
   }
 
   /** Forces a re-announce: as early as each tracker allows, and immediately for failed trackers. */
-  again(nowMs: number): void {
+  reannounce(nowMs: number): void {
     for (const tracker of this.trackers) {
       tracker.failures = 0
       tracker.dueMs = Math.min(tracker.dueMs, Math.max(nowMs, tracker.earliestMs))
@@ -230,22 +230,22 @@ export class Tiers {
   }
 
   /** True if every tracker is unusable, failing, or returned no peers although peers are needed. */
-  failing(stats: AnnounceStats): boolean {
+  isFailing(stats: AnnounceStats): boolean {
     return this.trackers.every(
-      (one) => one.state === 'unusable' || one.failures > 0 || (one.joined && returnedNoPeers(one, stats)),
+      (one) => one.state === 'unusable' || one.failures > 0 || (one.isRegistered && returnedNoPeers(one, stats)),
     )
   }
 
   /** Ends the session. Returns copies of the trackers that may know this peer and must receive `stopped`. */
-  leave(): Tracker[] {
+  endSession(): Tracker[] {
     const toNotify = this.trackers
-      .filter(({ joined, state }) => joined || state === 'asking')
-      .map((tracker) => ({ ...tracker, owed: tracker.owed || this.completion === 'untold' }))
+      .filter(({ isRegistered, state }) => isRegistered || state === 'announcing')
+      .map((tracker) => ({ ...tracker, needsCompleted: tracker.needsCompleted || this.completion === 'pending' }))
     for (const tracker of this.trackers) {
-      tracker.joined = tracker.owed = false
+      tracker.isRegistered = tracker.needsCompleted = false
       if (tracker.state === 'unusable' || tracker.state === 'failing') continue
       tracker.state = 'idle'
-      tracker.dueMs = tracker.earliestMs = LONG_AGO
+      tracker.dueMs = tracker.earliestMs = NEVER_ANNOUNCED
     }
     return toNotify
   }
@@ -259,38 +259,38 @@ export class Tiers {
     for (const tracker of this.trackers) {
       if (tracker.state === 'unusable') continue
       // A different tracker may know other peers, but a replica or a tracker of the same tier will not.
-      if (withoutPeers.some((one) => one.tier === tracker.tier || this.known.same(one.url, tracker.url)))
+      if (withoutPeers.some((one) => one.tier === tracker.tier || this.shared.isSameTracker(one.url, tracker.url)))
         continue
       yield tracker
       if (tracker.state === 'working') {
         if (this.isPrivate || !returnedNoPeers(tracker, stats)) return
         withoutPeers.push(tracker)
-      } else if (tracker.failures === 0 && (tracker.state !== 'asking' || nowMs < this.failoverAtMs(tracker)))
+      } else if (tracker.failures === 0 && (tracker.state !== 'announcing' || nowMs < this.failoverAtMs(tracker)))
         return
     }
   }
 
   /** Returns the time after which the next tracker is tried in parallel. */
   private failoverAtMs(tracker: Tracker): number {
-    if (this.known.silent(tracker.url)) return tracker.askedMs
+    if (this.shared.isUnresponsive(tracker.url)) return tracker.announcedAtMs
     const next = this.trackers[this.trackers.indexOf(tracker) + 1]
-    const replica = next !== undefined && this.known.same(tracker.url, next.url)
-    return tracker.askedMs + (replica ? REPLICA_FAILOVER_MS : FAILOVER_MS)
+    const replica = next !== undefined && this.shared.isSameTracker(tracker.url, next.url)
+    return tracker.announcedAtMs + (replica ? REPLICA_FAILOVER_MS : FAILOVER_MS)
   }
 
   private shuffled(urls: readonly string[]): string[] {
-    const rest = [...urls]
-    return urls.map(() => rest.splice(Math.floor(this.randomUnit() * rest.length), 1)[0]!)
+    const others = [...urls]
+    return urls.map(() => others.splice(Math.floor(this.randomUnit() * others.length), 1)[0]!)
   }
 }
 
 /** True if the torrent needs peers and this tracker returned none. */
-const returnedNoPeers = (tracker: Tracker, { left, wanted }: AnnounceStats): boolean =>
-  left > 0 && wanted > 0 && tracker.peersCount === 0
+const returnedNoPeers = (tracker: Tracker, { left, peersWanted }: AnnounceStats): boolean =>
+  left > 0 && peersWanted > 0 && tracker.peersCount === 0
 
 const newTracker = (url: string, refusal: string | null): Tracker => ({
   ...{ url, tier: 0, state: refusal === null ? 'idle' : 'unusable', message: refusal ?? '' },
-  answeredBy: '',
-  ...{ seeders: 0, leechers: 0, peersCount: 0, failures: 0, joined: false, owed: false },
-  ...{ askedMs: LONG_AGO, dueMs: LONG_AGO, earliestMs: LONG_AGO },
+  lastEndpoint: '',
+  ...{ seeders: 0, leechers: 0, peersCount: 0, failures: 0, isRegistered: false, needsCompleted: false },
+  ...{ announcedAtMs: NEVER_ANNOUNCED, dueMs: NEVER_ANNOUNCED, earliestMs: NEVER_ANNOUNCED },
 })

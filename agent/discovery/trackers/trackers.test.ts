@@ -8,7 +8,7 @@ import { after, test } from 'node:test'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
 import { type Hmac, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
-import { newReach } from '../address-policy.ts'
+import { newAddressPolicy } from '../address-policy.ts'
 import { type AnnounceContext, signerFor } from './announce.ts'
 import { Signer } from './signer.ts'
 import { type FakeTracker, startFakeTracker } from './sim/tracker.ts'
@@ -34,7 +34,7 @@ async function fakeTracker(host?: string): Promise<FakeTracker> {
 
 function agent(urls: readonly string[], port = 7001, signer: Signer | null = null): Trackers {
   const trackers = openTrackers({
-    reach: newReach(urls),
+    addressPolicy: newAddressPolicy(urls),
     key: 0xfeed,
     port: () => port,
     ...{ userAgent: 'Skep/test', signer },
@@ -48,29 +48,29 @@ const torrent = (
   more: Partial<TorrentOptions> = {},
 ): TorrentOptions => ({
   ...{ peerId: new Uint8Array(20).fill(0x41), infoHashes: [HASH], tiers, private: false },
-  ...{ facts: () => ({ uploaded: 0, downloaded: 0, left: 100, wanted: 30 }), onPeers: () => {} },
+  ...{ stats: () => ({ uploaded: 0, downloaded: 0, left: 100, peersWanted: 30 }), onPeers: () => {} },
   ...more,
 })
 
 test('two agents find each other over UDP and HTTP, and announce started, completed and stopped', async () => {
-  for (const way of ['udp', 'http'] as const) {
+  for (const protocol of ['udp', 'http'] as const) {
     const tracker = await fakeTracker()
-    const url = `${tracker[way]}?ticket=secret`
+    const url = `${tracker[protocol]}?ticket=secret`
     const seeder = agent([url], 7001)
     seeder.add(torrent([[url]], { infoHashes: [HASH, SECOND] }))
-    await tracker.until(({ infoHash }) => infoHash === '20'.repeat(20))
+    await tracker.waitForAnnounce(({ infoHash }) => infoHash === '20'.repeat(20))
     const found = Promise.withResolvers<readonly Peer[]>()
     const other = agent([url], 7002)
     const leecher = other.add(torrent([[url]], { onPeers: found.resolve }))
     assert.deepEqual(await found.promise, [{ address: '127.0.0.1', port: 7001 }])
     leecher.completed()
-    await tracker.until(({ event }) => event === 'completed')
+    await tracker.waitForAnnounce(({ event }) => event === 'completed')
     await Promise.all([seeder.stop(), other.stop()])
-    const [first] = tracker.heard
+    const [first] = tracker.announces
     assert.equal(first!.numwant, 30)
     assert.equal(first!.key, '0000FEED')
     assert.match(first!.url, /^\/announce\?ticket=secret/)
-    const events = tracker.heard.map(
+    const events = tracker.announces.map(
       ({ port, infoHash, event }) => `${port} ${infoHash.slice(0, 2)} ${event}`,
     )
     assert.deepEqual(events.toSorted(), [
@@ -82,17 +82,17 @@ test('two agents find each other over UDP and HTTP, and announce started, comple
 
 test('a partial seed announces event=paused over HTTP (BEP 21)', async (t) => {
   const tracker = await fakeTracker()
-  const facts = () => ({ uploaded: 0, downloaded: 0, left: 100, partial: true, wanted: 0 })
-  const answered = Promise.withResolvers<void>()
-  const onState = (): void => void (its.view()[0]?.state === 'working' && answered.resolve())
-  const its: TorrentTrackers = agent([tracker.http]).add(torrent([[tracker.http]], { facts, onState }))
-  await answered.promise
+  const stats = () => ({ uploaded: 0, downloaded: 0, left: 100, isPartialSeed: true, peersWanted: 0 })
+  const responded = Promise.withResolvers<void>()
+  const onState = (): void => void (session.view()[0]?.state === 'working' && responded.resolve())
+  const session: TorrentTrackers = agent([tracker.http]).add(torrent([[tracker.http]], { stats, onState }))
+  await responded.promise
   const now = performance.now.bind(performance)
   t.mock.method(performance, 'now', () => now() + 3_600_000)
-  its.setTiers([[tracker.http]])
-  assert.equal((await tracker.until(({ event }) => event !== 'started')).event, 'paused')
+  session.setTiers([[tracker.http]])
+  assert.equal((await tracker.waitForAnnounce(({ event }) => event !== 'started')).event, 'paused')
   // Stop while the mocked clock is still in effect.
-  await its.stop()
+  await session.stop()
 })
 
 test('signs UDP and HTTP announces when a client key is set', async () => {
@@ -107,11 +107,11 @@ test('signs UDP and HTTP announces when a client key is set', async () => {
   const signer = new Signer(key, true, () => 1_800_000_000_000)
   const trackers = agent([tracker.udp, tracker.http], 7001, signer)
   const one = trackers.add(torrent([[tracker.udp]]))
-  const udp = await tracker.until(({ url }) => url.startsWith('/announce?k='))
+  const udp = await tracker.waitForAnnounce(({ url }) => url.startsWith('/announce?k='))
   assert.equal(udp.url, signedUrlData(key, datagram.subarray(0, 98), '/announce', hmac))
   await one.stop()
   trackers.add(torrent([[tracker.http]]))
-  const http = await tracker.until(({ url }) => url.includes('&mac='))
+  const http = await tracker.waitForAnnounce(({ url }) => url.includes('&mac='))
   const [, before, nonce] =
     /^(.*)&k=65541&at=1800000000&nonce=([\w-]{16})&mac=[\w-]{22}$/.exec(http.url) ?? []
   assert.equal(http.url, signedTarget(key, before!, { hmac, atSeconds: 1_800_000_000, nonce: nonce! }))
@@ -119,9 +119,9 @@ test('signs UDP and HTTP announces when a client key is set', async () => {
 
 test('signs only for configured trackers and private torrents, and never with a passkey', () => {
   const key = { name: 'a', number: 1, secret: new Uint8Array(32) }
-  const reach = newReach(['https://mine.example/announce'])
+  const addressPolicy = newAddressPolicy(['https://mine.example/announce'])
   const signs = (url: string, isPrivate = false, signer = new Signer(key)): boolean =>
-    signerFor({ reach, signer } as unknown as AnnounceContext, url, isPrivate) !== null
+    signerFor({ addressPolicy, signer } as unknown as AnnounceContext, url, isPrivate) !== null
   assert.equal(signs('https://mine.example/announce'), true)
   assert.equal(signs('https://mine.example:444/announce'), false)
   assert.equal(signs('udp://other.example:6969/announce'), false)
@@ -136,11 +136,11 @@ async function nameServer(records: Readonly<Record<string, string>>): Promise<st
   await once(socket, 'listening')
   opened.push(async () => void socket.close())
   socket.on('message', (bytes, { address, port }) => {
-    const asked = decodeDns(bytes)!
-    const { name } = asked.questions[0]!
+    const query = decodeDns(bytes)!
+    const { name } = query.questions[0]!
     const strings = [records[name] ?? 'v=spf1 -all']
-    const answer = { name, type: 'TXT', strings, ttlSeconds: 60, flush: false } as const
-    socket.send(encodeDns({ ...asked, response: true, answers: [answer], additionals: [] }), port, address)
+    const record = { name, type: 'TXT', strings, ttlSeconds: 60, flush: false } as const
+    socket.send(encodeDns({ ...query, response: true, answers: [record], additionals: [] }), port, address)
   })
   return `127.0.0.1:${socket.address().port}`
 }
@@ -150,12 +150,12 @@ test('follows a DNS record that redirects to a tracker or declares that there is
   const { port } = new URL(tracker.udp)
   const server = await nameServer({ 'moved.example': `BITTORRENT UDP:${port}`, 'web.example': 'BITTORRENT' })
   const urls = ['http://moved.example/announce', 'http://web.example/announce', tracker.http]
-  const reach = newReach(urls, undefined, async () => ['127.0.0.1'])
-  const way = { reach, key: 1, port: () => 7001, userAgent: 'Skep/test', nameServers: [server] }
-  const trackers = openTrackers(way)
+  const addressPolicy = newAddressPolicy(urls, undefined, async () => ['127.0.0.1'])
+  const protocol = { addressPolicy, key: 1, port: () => 7001, userAgent: 'Skep/test', nameServers: [server] }
+  const trackers = openTrackers(protocol)
   opened.push(() => trackers.stop())
   trackers.add(torrent([[urls[0]!]]))
-  await tracker.until(({ event }) => event === 'started')
+  await tracker.waitForAnnounce(({ event }) => event === 'started')
   const refused = Promise.withResolvers<void>()
   const none = trackers.add(torrent([[urls[1]!]], { onState: refused.resolve }))
   await refused.promise
@@ -175,12 +175,12 @@ test('scrapes a paused torrent and falls back to the next tracker on failure', a
   const trackers = agent(urls)
   for (const from of [0, 1, 2]) {
     const scraped = Promise.withResolvers<TrackerView>()
-    const stop = trackers.watch(HASH, urls.slice(from), scraped.resolve)
-    const { tracker: by, seeders, leechers } = await scraped.promise
-    assert.deepEqual([by, seeders, leechers], [urls[Math.max(1, from)]!.replace('/announce', ''), 7, 1])
+    const stop = trackers.scrape(HASH, urls.slice(from), scraped.resolve)
+    const { tracker: scrapedBy, seeders, leechers } = await scraped.promise
+    assert.deepEqual([scrapedBy, seeders, leechers], [urls[Math.max(1, from)]!.replace('/announce', ''), 7, 1])
     stop()
   }
-  assert.deepEqual([...failing.heard, ...tracker.heard], [], 'no announce was sent')
+  assert.deepEqual([...failing.announces, ...tracker.announces], [], 'no announce was sent')
 })
 
 test('shutdown waits for the `stopped` announces of torrents that were just stopped', async () => {
@@ -189,20 +189,20 @@ test('shutdown waits for the `stopped` announces of torrents that were just stop
   const torrents = [HASH, SECOND].map((infoHash) =>
     trackers.add(torrent([[tracker.udp]], { infoHashes: [infoHash] })),
   )
-  await tracker.until(({ infoHash }) => infoHash === '20'.repeat(20))
+  await tracker.waitForAnnounce(({ infoHash }) => infoHash === '20'.repeat(20))
   for (const one of torrents) void one.stop()
   await trackers.stop()
-  assert.equal(tracker.heard.filter(({ event }) => event === 'stopped').length, 2)
+  assert.equal(tracker.announces.filter(({ event }) => event === 'stopped').length, 2)
 })
 
 test('sends `stopped` to the next tracker when the joined one is unresponsive', async () => {
-  const [gone, replica] = [await fakeTracker(), await fakeTracker()]
-  const one = agent([gone.udp, replica.udp]).add(torrent([[gone.udp], [replica.udp]], { private: true }))
-  await gone.until(({ event }) => event === 'started')
-  gone.onUdp = () => null
+  const [failed, replica] = [await fakeTracker(), await fakeTracker()]
+  const one = agent([failed.udp, replica.udp]).add(torrent([[failed.udp], [replica.udp]], { private: true }))
+  await failed.waitForAnnounce(({ event }) => event === 'started')
+  failed.onUdp = () => null
   await one.stop()
   assert.deepEqual(
-    replica.heard.map(({ event }) => event),
+    replica.announces.map(({ event }) => event),
     ['stopped'],
   )
 })
@@ -221,18 +221,18 @@ function holdFirst(tracker: FakeTracker, event: string): Promise<() => Promise<v
 
 /** A round trip of another torrent: announces that were not held back have arrived when it resolves. */
 async function roundTrip(trackers: Trackers, url: string): Promise<void> {
-  const answered = Promise.withResolvers<void>()
-  trackers.add(torrent([[url]], { infoHashes: [new Uint8Array(20)], onState: answered.resolve }))
-  await answered.promise
+  const responded = Promise.withResolvers<void>()
+  trackers.add(torrent([[url]], { infoHashes: [new Uint8Array(20)], onState: responded.resolve }))
+  await responded.promise
 }
 
-const eventsOf = ({ heard }: FakeTracker, hash = HASH): string[] =>
-  heard.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
+const eventsOf = ({ announces }: FakeTracker, hash = HASH): string[] =>
+  announces.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
 
 /** Adds a torrent; `answered` resolves with the first response of a tracker. */
 function session(trackers: Trackers, url: string, more: Partial<TorrentOptions> = {}) {
-  const { promise: answered, resolve: onState } = Promise.withResolvers<void>()
-  return { its: trackers.add(torrent([[url]], { ...more, onState })), answered }
+  const { promise: responded, resolve: onState } = Promise.withResolvers<void>()
+  return { its: trackers.add(torrent([[url]], { ...more, onState })), answered: responded }
 }
 
 for (const slow of ['started', 'stopped'])
@@ -288,8 +288,8 @@ test('a `completed` that is in flight during a pause is not repeated', async () 
 test('a download that ends just before the session does sends `completed` before `stopped`', async () => {
   const tracker = await fakeTracker()
   const trackers = agent([tracker.udp])
-  const { its, answered } = session(trackers, tracker.udp)
-  await answered
+  const { its, answered: responded } = session(trackers, tracker.udp)
+  await responded
   its.completed()
   await trackers.stop()
   assert.deepEqual(eventsOf(tracker), ['started', 'completed', 'stopped'])

@@ -7,11 +7,11 @@ import { Agent } from 'node:http'
 import { Agent as SecureAgent } from 'node:https'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { watchNetworkChanges } from '../network-changes.ts'
-import { hostPortOf, type Reach } from '../address-policy.ts'
+import { hostPortOf, type AddressPolicy } from '../address-policy.ts'
 import { TrackerRecords } from '../tracker-records.ts'
 import { type AnnounceContext, announce, isUdp, trackerUrlError } from './announce.ts'
-import { type Departure, Departures } from './announce-order.ts'
-import { Hosts } from './hosts.ts'
+import { type StoppingSession, StoppingSessions } from './announce-order.ts'
+import { TrackerHosts } from './hosts.ts'
 import { AnnouncePacer } from './pace.ts'
 import { PeerNames } from './peer-names.ts'
 import { Scrapes } from './scrapes.ts'
@@ -47,7 +47,7 @@ const UNRESPONSIVE_MS = 1000
 const MAX_SLEEP_MS = 60_000
 
 export type TrackersOptions = {
-  readonly reach: Reach
+  readonly addressPolicy: AddressPolicy
   /**
    * The announce `key`: 32 secret bits, constant for the life of the process, by which trackers recognize
    * this client.
@@ -70,14 +70,14 @@ export type TorrentOptions = {
   /** The torrent's own tracker tiers (BEP 12). A tier is used only if the earlier ones fail. */
   readonly tiers: readonly (readonly string[])[]
   /** Additional tiers, announced to independently of the torrent's own. */
-  readonly beside?: readonly (readonly string[])[]
+  readonly extraTiers?: readonly (readonly string[])[]
   /** True for a private torrent (BEP 27), which uses one tracker at a time. */
   readonly private: boolean
   /** An earlier session finished the download, and no tracker has acknowledged `completed` yet. */
   readonly completed?: boolean
   /** A tracker acknowledged `completed`. May be called after `stop`, which waits for it. Must not reject. */
   onCompletedAcknowledged?(): Promise<void>
-  facts(): AnnounceStats
+  stats(): AnnounceStats
   onPeers(peers: readonly Peer[]): void
   /** Called when the result of `view` has changed. */
   onState?(): void
@@ -91,7 +91,7 @@ export type TrackerView = {
   /** The tracker's warning or failure message, or empty. This is untrusted text. */
   readonly message: string
   /** The `ADDRESS:PORT` of the last successful response, or empty if there was none. */
-  readonly answeredBy: string
+  readonly lastEndpoint: string
   readonly seeders: number
   readonly leechers: number
   /** Milliseconds until the next announce, or null if unknown. */
@@ -105,9 +105,9 @@ export type TorrentTrackers = {
    * Replaces the trackers. Existing ones keep their schedule, except those in the third argument that have
    * never succeeded.
    */
-  setTiers(tiers: Urls, beside?: Urls, reset?: readonly string[]): void
+  setTiers(tiers: Urls, extraTiers?: Urls, reset?: readonly string[]): void
   /** True if there is no tracker, or they fail or return no peers, so that other peer sources are needed. */
-  failing(): boolean
+  isFailing(): boolean
   view(): TrackerView[]
   /** Ends the session. Resolves when each tracker has responded to `stopped` or timed out. */
   stop(): Promise<void>
@@ -118,10 +118,10 @@ type Urls = readonly (readonly string[])[]
 
 export type Trackers = {
   /** Exempts tracker URLs that the user configured from the SSRF policy. */
-  name(urls: readonly string[]): void
+  allow(urls: readonly string[]): void
   add(torrent: TorrentOptions): TorrentTrackers
   /** Scrapes the swarm of a paused torrent from one of these trackers. Returns a function that stops it. */
-  watch(infoHash: Uint8Array, urls: readonly string[], onView: (view: TrackerView) => void): () => void
+  scrape(infoHash: Uint8Array, urls: readonly string[], onView: (view: TrackerView) => void): () => void
   /** Returns our external addresses as reported by trackers (BEP 24), newest last. */
   externalAddresses(): readonly string[]
   /** Sends `stopped` for every torrent and shuts down. Takes at most a few seconds. */
@@ -131,18 +131,18 @@ export type Trackers = {
 export function openTrackers(options: TrackersOptions): Trackers {
   const agentOptions = { keepAlive: true, maxSockets: MAX_SOCKETS, timeout: SOCKET_IDLE_TIMEOUT_MS }
   const agents = { 'http:': new Agent(agentOptions), 'https:': new SecureAgent(agentOptions) }
-  const hosts = new Hosts()
+  const hosts = new TrackerHosts()
   const records = new TrackerRecords(options.nameServers)
   const udp = openUdpTrackers(hosts)
   const clock = { now: () => performance.now(), after: (ms: number, run: () => void) => setTimeout(run, ms) }
   const external = new Set<string>()
   const shared: Shared = {
     ...{
-      ways: { signer: null, ...options, udp, agents, hosts, records, peerNames: new PeerNames() },
+      context: { signer: null, ...options, udp, agents, hosts, records, peerNames: new PeerNames() },
       port: options.port,
-      pace: new AnnouncePacer(clock),
+      pacer: new AnnouncePacer(clock),
     },
-    departures: new Departures(),
+    stoppingSessions: new StoppingSessions(),
     onExternalAddress(address) {
       external.delete(address)
       external.add(address)
@@ -150,26 +150,26 @@ export function openTrackers(options: TrackersOptions): Trackers {
     },
   }
   const torrents = new Set<Torrent>()
-  const scrapes = new Scrapes(shared.ways)
+  const scrapes = new Scrapes(shared.context)
   const stopWatchingNetwork = watchNetworkChanges(() => {
-    for (const torrent of torrents) torrent.again()
+    for (const torrent of torrents) torrent.reannounce()
   })
   return {
-    name: options.reach.name,
+    allow: options.addressPolicy.allow,
     add(torrent) {
       const added = new Torrent(shared, torrent, () => torrents.delete(added))
       torrents.add(added)
       return added
     },
-    watch: (infoHash, urls, onView) =>
-      scrapes.follow(infoHash, urls, (url, counts) =>
+    scrape: (infoHash, urls, onView) =>
+      scrapes.subscribe(infoHash, urls, (url, counts) =>
         onView({
           ...{
             tracker: trackerOrigin(url),
             tier: 0,
             state: 'working',
             message: '',
-            answeredBy: '',
+            lastEndpoint: '',
             nextMs: null,
           },
           ...counts,
@@ -179,7 +179,7 @@ export function openTrackers(options: TrackersOptions): Trackers {
     async stop() {
       scrapes.stop()
       stopWatchingNetwork()
-      await within(STOPPED_TIMEOUT_MS, Promise.all([...torrents].map((torrent) => torrent.stopForExit())))
+      await withTimeout(STOPPED_TIMEOUT_MS, Promise.all([...torrents].map((torrent) => torrent.stopForExit())))
       for (const torrent of torrents) torrent.abort()
       udp.close()
       records.stop()
@@ -189,9 +189,9 @@ export function openTrackers(options: TrackersOptions): Trackers {
 }
 
 type Shared = {
-  readonly ways: AnnounceContext
-  readonly pace: AnnouncePacer
-  readonly departures: Departures
+  readonly context: AnnounceContext
+  readonly pacer: AnnouncePacer
+  readonly stoppingSessions: StoppingSessions
   port(): number
   onExternalAddress(address: string): void
 }
@@ -228,21 +228,21 @@ class Torrent implements TorrentTrackers {
     this.shared = shared
     this.options = options
     this.onClosed = onClosed
-    const { hosts } = shared.ways
+    const { hosts } = shared.context
     const known = {
-      same: (a: string, b: string) => {
+      isSameTracker: (a: string, b: string) => {
         const [first, second] = [hostPortOf(a), hostPortOf(b)]
-        return first !== null && second !== null && hosts.same(first.host, second.host)
+        return first !== null && second !== null && hosts.isSameTracker(first.host, second.host)
       },
-      silent: (url: string) => hosts.isSilent(trackerOrigin(url)),
+      isUnresponsive: (url: string) => hosts.isUnresponsive(trackerOrigin(url)),
     }
     this.lists = [0, 1].map(() => new Tiers(options.private, Math.random, known))
-    const earlier = shared.departures.of(options.infoHashes)
+    const earlier = shared.stoppingSessions.sharingInfoHash(options.infoHashes)
     for (const departure of earlier) departure.supersede()
     // The previous session's `completed` may still be in flight.
     this.acknowledged = (options.completed ? earlier.at(-1)?.acknowledged : undefined) ?? new Set()
     if (options.completed) for (const tiers of this.lists) tiers.completed()
-    this.setTiers(options.tiers, options.beside)
+    this.setTiers(options.tiers, options.extraTiers)
   }
 
   completed(): void {
@@ -251,8 +251,8 @@ class Torrent implements TorrentTrackers {
   }
 
   /** Re-announces as soon as the trackers allow, after a suspend or address change. */
-  again(): void {
-    for (const tiers of this.lists) tiers.again(performance.now())
+  reannounce(): void {
+    for (const tiers of this.lists) tiers.reannounce(performance.now())
     this.tick()
   }
 
@@ -278,29 +278,29 @@ class Torrent implements TorrentTrackers {
     clearTimeout(this.timer)
     this.phase = 'leaving'
     // The caller may discard the torrent's state as soon as this returns.
-    const facts = this.options.facts()
+    const stats = this.options.stats()
     const stops = this.lists.flatMap((tiers) => {
       const all = tiers.trackers.filter(({ state }) => state !== 'unusable').map(({ url }) => url)
-      const contacted = tiers.leave().filter(({ url }) => this.latest.has(url))
-      return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, all, facts) }))
+      const contacted = tiers.endSession().filter(({ url }) => this.latest.has(url))
+      return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, all, stats) }))
     })
     // Any other tracker may be a replica with the same swarm, so all of them wait for a short time.
     const grace = Promise.all(
-      stops.map(({ tracker, done }) => within(tracker.joined ? STOPPED_TIMEOUT_MS : UNRESPONSIVE_MS, done)),
+      stops.map(({ tracker, done }) => withTimeout(tracker.isRegistered ? STOPPED_TIMEOUT_MS : UNRESPONSIVE_MS, done)),
     )
-    const departure: Departure = {
+    const departure: StoppingSession = {
       acknowledged: this.acknowledged,
       supersede: () => {
         if (this.phase === 'leaving') this.phase = 'superseded'
       },
-      cleared: async (url) => {
+      whenCleared: async (url) => {
         const isSame = (other: { readonly url: string }): boolean =>
           trackerOrigin(other.url) === trackerOrigin(url)
         await Promise.all([grace, ...stops.filter(({ tracker }) => isSame(tracker)).map(({ done }) => done)])
         await Promise.all([...this.inFlight].filter(isSame).map(({ settled }) => settled))
       },
     }
-    const remove = this.shared.departures.add(this.options.infoHashes, departure)
+    const remove = this.shared.stoppingSessions.add(this.options.infoHashes, departure)
     for (const exchange of this.inFlight)
       if (!stops.some(({ tracker }) => tracker.url === exchange.url)) exchange.abort()
     await Promise.all(stops.map(({ done }) => done))
@@ -314,26 +314,26 @@ class Torrent implements TorrentTrackers {
    * of `others`: that may be a replica of the same tracker, and any other tracker ignores it.
    */
   private async announceStopped(
-    { url, owed }: Tracker,
+    { url, needsCompleted }: Tracker,
     others: readonly string[],
-    facts: AnnounceStats,
+    stats: AnnounceStats,
   ): Promise<void> {
     const isSettled = await this.drain(url)
     const { event, reply } = this.latest.get(url)!
-    const isUnsent = owed && event !== 'completed' && !this.acknowledged.has(url)
-    if (isUnsent && isSettled && (await reply).kind === 'answered' && this.phase !== 'aborted') {
-      this.send(url, 'completed', facts)
+    const isUnsent = needsCompleted && event !== 'completed' && !this.acknowledged.has(url)
+    if (isUnsent && isSettled && (await reply).kind === 'success' && this.phase !== 'aborted') {
+      this.send(url, 'completed', stats)
       await this.drain(url)
     }
     const urls = [...new Set([url, ...others])].slice(0, MAX_STOPPED_ATTEMPTS)
     const timeoutMs = Math.ceil(STOPPED_TIMEOUT_MS / urls.length)
     for (const next of urls) {
-      await new Promise<void>((go) => this.shared.pace.take(trackerOrigin(next), 'leaving', go))
+      await new Promise<void>((resolve) => this.shared.pacer.schedule(trackerOrigin(next), 'leaving', resolve))
       // A later session may have announced to the other trackers by now.
       if (this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)) return
-      const stopped = this.send(next, 'stopped', facts)
-      if (isUdp(next)) void within(timeoutMs, stopped.settled).then(stopped.abort)
-      if (((await within(timeoutMs, stopped.reply))?.kind ?? 'silent') !== 'silent') return
+      const stopped = this.send(next, 'stopped', stats)
+      if (isUdp(next)) void withTimeout(timeoutMs, stopped.settled).then(stopped.abort)
+      if (((await withTimeout(timeoutMs, stopped.reply))?.kind ?? 'silent') !== 'silent') return
     }
   }
 
@@ -347,7 +347,7 @@ class Torrent implements TorrentTrackers {
     await Promise.all(
       pending().map(async ({ event, settled, abort }) => {
         if (!isUdp(url)) await Promise.race([settled, this.exiting.promise])
-        await within(event === 'completed' ? IN_FLIGHT_COMPLETED_MS : IN_FLIGHT_MS, settled)
+        await withTimeout(event === 'completed' ? IN_FLIGHT_COMPLETED_MS : IN_FLIGHT_MS, settled)
         if (!isUdp(url)) return
         abort()
         await settled
@@ -356,31 +356,31 @@ class Torrent implements TorrentTrackers {
     return pending().length === 0
   }
 
-  setTiers(tiers: Urls, beside: Urls = [], reset: readonly string[] = []): void {
+  setTiers(tiers: Urls, extraTiers: Urls = [], reset: readonly string[] = []): void {
     const own = new Set(tiers.flat())
     this.lists[0]!.set(tiers, trackerUrlError, reset)
     this.lists[1]!.set(
-      beside.map((urls) => urls.filter((url) => !own.has(url))),
+      extraTiers.map((urls) => urls.filter((url) => !own.has(url))),
       trackerUrlError,
       reset,
     )
     this.tick()
   }
 
-  failing(): boolean {
+  isFailing(): boolean {
     const used = this.lists.filter(({ trackers }) => trackers.length > 0)
-    return used.length === 0 || used.some((tiers) => tiers.failing(this.options.facts()))
+    return used.length === 0 || used.some((tiers) => tiers.isFailing(this.options.stats()))
   }
 
   view(): TrackerView[] {
     const nowMs = performance.now()
-    const [own, beside] = this.lists as [Tiers, Tiers]
-    const besideFrom = Math.max(-1, ...own.trackers.map(({ tier }) => tier)) + 1
-    return [...own.trackers, ...beside.trackers].map((tracker, i) => {
-      const { url, tier, state, message, answeredBy, seeders, leechers, dueMs } = tracker
+    const [own, extraTiers] = this.lists as [Tiers, Tiers]
+    const firstExtraTier = Math.max(-1, ...own.trackers.map(({ tier }) => tier)) + 1
+    return [...own.trackers, ...extraTiers.trackers].map((tracker, i) => {
+      const { url, tier, state, message, lastEndpoint, seeders, leechers, dueMs } = tracker
       return {
-        ...{ tracker: trackerOrigin(url), tier: i < own.trackers.length ? tier : besideFrom + tier },
-        ...{ state, message, answeredBy, seeders, leechers },
+        ...{ tracker: trackerOrigin(url), tier: i < own.trackers.length ? tier : firstExtraTier + tier },
+        ...{ state, message, lastEndpoint, seeders, leechers },
         nextMs:
           state === 'working' || (state === 'failing' && dueMs < 1e15) ? Math.max(0, dueMs - nowMs) : null,
       }
@@ -391,62 +391,62 @@ class Torrent implements TorrentTrackers {
   private tick(): void {
     if (this.phase !== 'running') return
     const nowMs = performance.now()
-    const facts = this.options.facts()
+    const stats = this.options.stats()
     for (const tiers of this.lists)
-      for (const ask of tiers.due(nowMs, facts))
-        this.shared.pace.take(trackerOrigin(ask.tracker.url), facts.left > 0 ? 'leecher' : 'seeder', () => {
-          if (this.phase === 'running') void this.ask(tiers, ask)
+      for (const announce of tiers.takeDue(nowMs, stats))
+        this.shared.pacer.schedule(trackerOrigin(announce.tracker.url), stats.left > 0 ? 'leecher' : 'seeder', () => {
+          if (this.phase === 'running') void this.ask(tiers, announce)
         })
     // An announce that was sent synchronously has re-entered this method and set a timer.
     clearTimeout(this.timer)
-    const nextMs = Math.min(...this.lists.map((tiers) => tiers.nextMs(nowMs, facts)))
+    const nextMs = Math.min(...this.lists.map((tiers) => tiers.nextMs(nowMs, stats)))
     // Align idle checks to whole seconds, so that 1,000 torrents wake the process at most once per second.
     const idleCheckMs = MAX_SLEEP_MS - (nowMs % 1000)
     this.timer = setTimeout(() => this.tick(), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
   }
 
-  private async ask(tiers: Tiers, ask: PendingAnnounce): Promise<void> {
-    const { url, joined } = ask.tracker
-    tiers.asked(ask.tracker, performance.now())
+  private async ask(tiers: Tiers, announce: PendingAnnounce): Promise<void> {
+    const { url, isRegistered } = announce.tracker
+    tiers.recordSent(announce.tracker, performance.now())
     this.tick()
-    for (const departure of this.shared.departures.of(this.options.infoHashes)) await departure.cleared(url)
+    for (const departure of this.shared.stoppingSessions.sharingInfoHash(this.options.infoHashes)) await departure.whenCleared(url)
     if (this.phase !== 'running') return
-    const isRepeat = ask.event === 'completed' && this.acknowledged.has(url)
-    const event = !isRepeat ? ask.event : joined ? '' : 'started'
-    const reply = await this.send(url, event, this.options.facts()).reply
+    const isRepeat = announce.event === 'completed' && this.acknowledged.has(url)
+    const event = !isRepeat ? announce.event : isRegistered ? '' : 'started'
+    const reply = await this.send(url, event, this.options.stats()).reply
     if (this.phase !== 'running') return
-    tiers.heard(ask, reply, performance.now(), this.options.facts())
+    tiers.recordReply(announce, reply, performance.now(), this.options.stats())
     this.options.onState?.()
     this.tick()
   }
 
-  private send(url: string, event: Event, facts: AnnounceStats): Exchange {
-    const { ways, port, onExternalAddress } = this.shared
+  private send(url: string, event: Event, stats: AnnounceStats): Exchange {
+    const { context, port, onExternalAddress } = this.shared
     const { infoHashes, peerId, onPeers, onCompletedAcknowledged } = this.options
     let trackerIds = this.trackerIds.get(url)
     if (trackerIds === undefined) this.trackerIds.set(url, (trackerIds = new Map()))
-    const slowTimer = setTimeout(() => ways.hosts.setSilent(trackerOrigin(url), true), UNRESPONSIVE_MS)
+    const slowTimer = setTimeout(() => context.hosts.setUnresponsive(trackerOrigin(url), true), UNRESPONSIVE_MS)
     const cancel = new AbortController()
     const requests: Promise<unknown>[] = []
-    const reply = announce(ways, {
+    const reply = announce(context, {
       url,
       infoHashes,
       peerId,
       port: port(),
       event,
-      facts,
+      stats,
       signal: cancel.signal,
       trackerIds,
       private: this.options.private,
-      numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, facts.wanted),
+      numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, stats.peersWanted),
       onPeers: (peers) => this.phase === 'running' && onPeers(peers),
       onExternalAddress,
       onRequest: (request) => requests.push(request),
     })
     const settled = reply.then(async ({ kind }) => {
       clearTimeout(slowTimer)
-      if (!cancel.signal.aborted) ways.hosts.setSilent(trackerOrigin(url), kind === 'silent')
-      if (event === 'completed' && kind === 'answered') {
+      if (!cancel.signal.aborted) context.hosts.setUnresponsive(trackerOrigin(url), kind === 'silent')
+      if (event === 'completed' && kind === 'success') {
         this.acknowledged.add(url)
         await onCompletedAcknowledged?.()
       }
@@ -461,7 +461,7 @@ class Torrent implements TorrentTrackers {
 }
 
 /** Resolves to the promise's value, or to undefined after `ms` milliseconds. */
-function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+function withTimeout<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
   const timeout = Promise.withResolvers<undefined>()
   const timer = setTimeout(() => timeout.resolve(undefined), ms)
   return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))

@@ -6,13 +6,13 @@ import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
-import { Hosts } from './hosts.ts'
+import { TrackerHosts } from './hosts.ts'
 import { type Endpoint, type Outcome, UdpRequests } from './udp-requests.ts'
 
 type Server = {
   /** Number of upcoming datagrams to drop. */
   lost: number
-  roundMs: number
+  rttMs: number
   /** The only connection ID that the server issues and accepts. */
   id: bigint
   /** If not empty, the server responds to requests with this error. */
@@ -24,7 +24,7 @@ class World {
   readonly clock = new VirtualClock()
   readonly lines: string[] = []
   readonly servers = new Map<string, Server>()
-  readonly hosts = new Hosts()
+  readonly hosts = new TrackerHosts()
   readonly requests: UdpRequests
   private generation = 0
   private requestCount = 0
@@ -37,28 +37,28 @@ class World {
     )
   }
 
-  say(text: string): void {
+  log(text: string): void {
     this.lines.push(`${(this.clock.now() / 1000).toFixed(2).padStart(7)}  ${text}`)
   }
 
   server(address: string): Server {
     const known = this.servers.get(address)
     if (known !== undefined) return known
-    const created: Server = { lost: 0, roundMs: 50, id: 7n, error: '', unreachable: false }
+    const created: Server = { lost: 0, rttMs: 50, id: 7n, error: '', unreachable: false }
     this.servers.set(address, created)
     return created
   }
 
-  ask(addresses: readonly string[], done: (outcome: Outcome) => void = () => {}): () => void {
+  send(addresses: readonly string[], done: (outcome: Outcome) => void = () => {}): () => void {
     const name = `#${++this.requestCount}`
     const cancel = this.requests.ask(this.clock.now(), {
       endpoints: addresses.map((address) => ({ address, port: 6969 })),
-      make: (connectionId, transactionId) => ({
+      buildRequest: (connectionId, transactionId) => ({
         ...{ kind: 'scrape', connectionId, transactionId, infoHashes: [new Uint8Array(20)] },
       }),
       done: (outcome) => {
         const from = 'from' in outcome ? ` by ${outcome.from.address}` : ''
-        this.say(`${name} ${outcome.kind}${from}${outcome.kind === 'error' ? `: ${outcome.message}` : ''}`)
+        this.log(`${name} ${outcome.kind}${from}${outcome.kind === 'error' ? `: ${outcome.message}` : ''}`)
         done(outcome)
       },
     })
@@ -67,8 +67,8 @@ class World {
   }
 
   /** Delivers a datagram from the given endpoint. */
-  hear(bytes: Uint8Array, from: Endpoint): void {
-    this.requests.heard(this.clock.now(), from, bytes)
+  deliver(bytes: Uint8Array, from: Endpoint): void {
+    this.requests.receive(this.clock.now(), from, bytes)
     this.tick()
   }
 
@@ -77,7 +77,7 @@ class World {
     const request = decodeRequest(bytes)
     if (request.kind === 'refused') throw new Error(request.reason)
     const { kind, transactionId } = request
-    this.say(`${kind === 'connect' ? 'connect' : `request with ID ${request.connectionId}`} to ${to.address}`)
+    this.log(`${kind === 'connect' ? 'connect' : `request with ID ${request.connectionId}`} to ${to.address}`)
     if (server.unreachable) {
       this.clock.after(0, () => {
         this.requests.unreachable(this.clock.now(), to)
@@ -94,7 +94,7 @@ class World {
           : server.error !== ''
             ? encodeUdpResponse({ kind: 'error', transactionId, message: server.error }, 4)
             : encodeUdpResponse({ kind: 'scrape', transactionId, counts }, 4)
-      this.clock.after(server.roundMs, () => this.hear(response, to))
+      this.clock.after(server.rttMs, () => this.deliver(response, to))
     }
   }
 
@@ -105,7 +105,7 @@ class World {
       this.clock.after(next - this.clock.now(), () => generation === this.generation && this.tick())
   }
 
-  pass(ms: number): void {
+  advance(ms: number): void {
     const end = this.clock.now() + ms
     this.clock.after(ms, () => {})
     while (this.clock.next() <= end) this.clock.step()
@@ -121,14 +121,14 @@ test('sends requests, retransmits them and fails over to other replicas', async 
     server(c) {
       const server = world.server(c.words[0]!)
       server.lost = integerOption(c, 'lost', c.words.includes('silent') ? 1e9 : 0)
-      server.roundMs = integerOption(c, 'round', server.roundMs)
+      server.rttMs = integerOption(c, 'round', server.rttMs)
       server.id = BigInt(integerOption(c, 'id', Number(server.id)))
       server.error = c.options.get('error') ?? ''
       server.unreachable = c.words.includes('unreachable')
     },
-    ask: (c) => void world.ask(c.words),
-    same: (c) => world.say(String(world.hosts.same(c.words[0]!, c.words[1]!))),
-    pass: (c) => world.pass(Number(c.words[0]) * 1000),
+    send: (c) => void world.send(c.words),
+    isSameTracker: (c) => world.log(String(world.hosts.isSameTracker(c.words[0]!, c.words[1]!))),
+    advance: (c) => world.advance(Number(c.words[0]) * 1000),
   }
   await runCases(new URL('testdata/udp-requests.txt', import.meta.url), (c) => {
     commands[c.command]!(c)
@@ -141,30 +141,30 @@ function randomTraffic(seed: number): void {
   const random = new Random(seed)
   const world = new World(random.fork())
   const addresses = ['1.0.0.1', '1.0.0.2', '1.0.0.3', '1.0.0.4']
-  const ends: number[] = []
+  const completions: number[] = []
   let requestCount = 0
   for (let i = 0; i < 100; i++) {
     const server = world.server(random.pick(addresses))
     Object.assign(server, {
       lost: random.chance(0.3) ? random.below(20) : 0,
-      roundMs: random.pick([1, 50, 400, 9000]),
+      rttMs: random.pick([1, 50, 400, 9000]),
       id: BigInt(random.below(3)),
       error: random.chance(0.1) ? 'no' : '',
       unreachable: random.chance(0.1),
     })
-    const own = requestCount++
-    const cancel = world.ask(random.shuffle([...addresses]).slice(0, random.between(1, 4)), () => {
-      ends[own] = (ends[own] ?? 0) + 1
+    const index = requestCount++
+    const cancel = world.send(random.shuffle([...addresses]).slice(0, random.between(1, 4)), () => {
+      completions[index] = (completions[index] ?? 0) + 1
     })
-    if (random.chance(0.1) && ends[own] === undefined) {
+    if (random.chance(0.1) && completions[index] === undefined) {
       cancel()
-      ends[own] = 1
+      completions[index] = 1
     }
-    world.hear(random.bytes(random.below(40)), { address: random.pick(addresses), port: 6969 })
-    world.pass(random.exponential(random.pick([10, 10_000])))
+    world.deliver(random.bytes(random.below(40)), { address: random.pick(addresses), port: 6969 })
+    world.advance(random.exponential(random.pick([10, 10_000])))
   }
-  world.pass(46_000)
-  assert.deepEqual(ends, new Array(requestCount).fill(1), `seed ${seed}: each request ends once`)
+  world.advance(46_000)
+  assert.deepEqual(completions, new Array(requestCount).fill(1), `seed ${seed}: each request ends once`)
   assert.equal(
     world.requests.tick(world.clock.now()),
     Number.POSITIVE_INFINITY,

@@ -8,7 +8,7 @@
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import type { Request, UdpAnnounceResponse, UdpScrapeResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
-import type { Hosts } from './hosts.ts'
+import type { TrackerHosts } from './hosts.ts'
 
 /** The n-th retransmission waits this times 2^n (BEP 15). */
 const RETRANSMIT_MS = 15_000
@@ -39,8 +39,8 @@ export type Endpoint = { readonly address: string; readonly port: number }
 
 export type Outcome =
   | {
-      readonly kind: 'answered'
-      readonly answer: UdpAnnounceResponse | UdpScrapeResponse
+      readonly kind: 'success'
+      readonly response: UdpAnnounceResponse | UdpScrapeResponse
       readonly from: Endpoint
     }
   | { readonly kind: 'error'; readonly message: string; readonly from: Endpoint }
@@ -49,7 +49,7 @@ export type Outcome =
 export type UdpRequestSpec = {
   /** At least one endpoint, without duplicates, with addresses in the OS's canonical form. */
   readonly endpoints: readonly Endpoint[]
-  make(connectionId: bigint, transactionId: number): Request
+  buildRequest(connectionId: bigint, transactionId: number): Request
   /** Called once, unless the request was cancelled. */
   done(outcome: Outcome): void
 }
@@ -59,12 +59,12 @@ type Sent = { transaction: number; sentMs: number; dueMs: number; sent: number }
 
 type Server = Endpoint & {
   /** A group answers from wherever its leader is (docs/operations/lan-discovery.md). */
-  readonly group: boolean
+  readonly isMulticast: boolean
   id: bigint
-  idUntilMs: number
-  roundMs: number
+  idExpiresAtMs: number
+  rttMs: number
   /** Time when the endpoint was last found unresponsive. */
-  silentMs: number
+  unresponsiveAtMs: number
   connect: Sent | null
   /** Attempts that are waiting for a connection ID. */
   readonly waiting: Set<Attempt>
@@ -74,15 +74,15 @@ type Attempt = Sent & {
   readonly request: Pending
   readonly server: Server
   /** True if the attempt uses a cached connection ID. */
-  kept: boolean
+  usesCachedId: boolean
 }
 
 type Pending = {
-  readonly asking: UdpRequestSpec
+  readonly spec: UdpRequestSpec
   /** Endpoints not yet tried, in order. */
   readonly servers: Server[]
   readonly attempts: Set<Attempt>
-  readonly untilMs: number
+  readonly deadlineMs: number
   /** Time to try the next endpoint, or `NEVER` if none is left. */
   nextMs: number
 }
@@ -94,25 +94,25 @@ export class UdpRequests {
   private readonly transactions = new Map<number, Attempt | Server>()
   private readonly send: (to: Endpoint, bytes: Uint8Array) => void
   private readonly random32: () => number
-  private readonly hosts: Hosts
+  private readonly hosts: TrackerHosts
   /** Maps a connection ID to the address that last issued it. */
   private readonly ids = new Map<bigint, string>()
 
   /** `random32` returns an unpredictable 32-bit number. */
-  constructor(send: (to: Endpoint, bytes: Uint8Array) => void, random32: () => number, hosts: Hosts) {
+  constructor(send: (to: Endpoint, bytes: Uint8Array) => void, random32: () => number, hosts: TrackerHosts) {
     this.send = send
     this.random32 = random32
     this.hosts = hosts
   }
 
   /** Starts a request. Returns a function that cancels it. */
-  ask(nowMs: number, asking: UdpRequestSpec): () => void {
-    const penalty = ({ silentMs }: Server): number => (nowMs - silentMs < PENALTY_MS ? silentMs : LONG_AGO)
-    const servers = asking.endpoints.map((endpoint) => this.serverOf(endpoint))
+  ask(nowMs: number, spec: UdpRequestSpec): () => void {
+    const penalty = ({ unresponsiveAtMs }: Server): number => (nowMs - unresponsiveAtMs < PENALTY_MS ? unresponsiveAtMs : LONG_AGO)
+    const servers = spec.endpoints.map((endpoint) => this.serverOf(endpoint))
     const request: Pending = {
-      asking,
+      spec,
       servers: servers.toSorted((a, b) => (penalty(a) === penalty(b) ? 0 : penalty(a) - penalty(b))),
-      ...{ attempts: new Set(), untilMs: nowMs + REQUEST_TIMEOUT_MS, nextMs: nowMs },
+      ...{ attempts: new Set(), deadlineMs: nowMs + REQUEST_TIMEOUT_MS, nextMs: nowMs },
     }
     this.pending.add(request)
     this.tryNextEndpoint(request, nowMs)
@@ -120,29 +120,29 @@ export class UdpRequests {
   }
 
   /** Handles an incoming datagram. It is ignored unless it matches a pending transaction. */
-  heard(nowMs: number, from: Endpoint, bytes: Uint8Array): void {
-    const answer = decodeUdpResponse(bytes, from.address.includes(':') ? 6 : 4, true)
-    if (answer.kind === 'refused') return
-    const owner = this.transactions.get(answer.transactionId)
+  receive(nowMs: number, from: Endpoint, bytes: Uint8Array): void {
+    const response = decodeUdpResponse(bytes, from.address.includes(':') ? 6 : 4, true)
+    if (response.kind === 'refused') return
+    const owner = this.transactions.get(response.transactionId)
     if (owner === undefined) return
     const attempt = 'server' in owner ? owner : null
     const server = attempt?.server ?? (owner as Server)
-    if (server.port !== from.port || (server.address !== from.address && !server.group)) return
+    if (server.port !== from.port || (server.address !== from.address && !server.isMulticast)) return
     if (attempt === null) {
-      if (answer.kind === 'connect') this.connected(server, answer.connectionId, nowMs)
-      else if (answer.kind === 'error')
+      if (response.kind === 'connect') this.connected(server, response.connectionId, nowMs)
+      else if (response.kind === 'error')
         for (const { request } of [...server.waiting])
-          this.finish(request, { kind: 'error', message: answer.message, from })
-    } else if (answer.kind === 'error' && attempt.kept && /connection/i.test(answer.message))
+          this.finish(request, { kind: 'error', message: response.message, from })
+    } else if (response.kind === 'error' && attempt.usesCachedId && /connection/i.test(response.message))
       this.renewConnectionId(attempt, nowMs)
-    else if (answer.kind === 'error')
-      this.finish(attempt.request, { kind: 'error', message: answer.message, from })
-    else if (answer.kind !== 'connect') {
-      if (attempt.sent <= 1) server.roundMs = nowMs - attempt.sentMs
-      server.silentMs = LONG_AGO
+    else if (response.kind === 'error')
+      this.finish(attempt.request, { kind: 'error', message: response.message, from })
+    else if (response.kind !== 'connect') {
+      if (attempt.sent <= 1) server.rttMs = nowMs - attempt.sentMs
+      server.unresponsiveAtMs = LONG_AGO
       const { attempts } = attempt.request
-      for (const other of attempts) if (other !== attempt) other.server.silentMs = nowMs
-      this.finish(attempt.request, { kind: 'answered', answer, from })
+      for (const other of attempts) if (other !== attempt) other.server.unresponsiveAtMs = nowMs
+      this.finish(attempt.request, { kind: 'success', response, from })
     }
   }
 
@@ -150,7 +150,7 @@ export class UdpRequests {
   unreachable(nowMs: number, to: Endpoint): void {
     const server = this.servers.get(keyOf(to))
     if (server === undefined) return
-    server.silentMs = nowMs
+    server.unresponsiveAtMs = nowMs
     for (const request of [...this.pending])
       for (const attempt of request.attempts) {
         if (attempt.server !== server) continue
@@ -164,18 +164,18 @@ export class UdpRequests {
   tick(nowMs: number): number {
     let next = NEVER
     for (const request of [...this.pending]) {
-      if (request.untilMs <= nowMs) {
-        for (const { server } of request.attempts) server.silentMs = nowMs
+      if (request.deadlineMs <= nowMs) {
+        for (const { server } of request.attempts) server.unresponsiveAtMs = nowMs
         this.finish(request, { kind: 'silent' })
         continue
       }
       for (const attempt of request.attempts) {
         if (attempt.dueMs > nowMs) continue
-        if (attempt.kept || attempt.server.idUntilMs <= nowMs) this.renewConnectionId(attempt, nowMs)
+        if (attempt.usesCachedId || attempt.server.idExpiresAtMs <= nowMs) this.renewConnectionId(attempt, nowMs)
         else this.sendRequest(attempt, nowMs)
       }
       if (request.nextMs <= nowMs) this.tryNextEndpoint(request, nowMs)
-      next = Math.min(next, request.untilMs, request.nextMs)
+      next = Math.min(next, request.deadlineMs, request.nextMs)
       for (const { dueMs } of request.attempts) next = Math.min(next, dueMs)
     }
     for (const server of this.connecting) {
@@ -190,8 +190,8 @@ export class UdpRequests {
     const known = this.servers.get(key)
     if (known !== undefined) return known
     const server: Server = {
-      ...{ address, port, group: scopeOf(address) === 'multicast', id: 0n, idUntilMs: LONG_AGO },
-      ...{ roundMs: NEVER, silentMs: LONG_AGO, connect: null, waiting: new Set() },
+      ...{ address, port, isMulticast: scopeOf(address) === 'multicast', id: 0n, idExpiresAtMs: LONG_AGO },
+      ...{ rttMs: NEVER, unresponsiveAtMs: LONG_AGO, connect: null, waiting: new Set() },
     }
     this.servers.set(key, server)
     // Pending requests hold their own references, so eviction loses only cached state.
@@ -201,15 +201,15 @@ export class UdpRequests {
 
   private tryNextEndpoint(request: Pending, nowMs: number): void {
     const server = request.servers.shift()!
-    const waitMs = Math.min(MAX_FAILOVER_MS, Math.max(MIN_FAILOVER_MS, server.roundMs * FAILOVER_RTTS))
+    const waitMs = Math.min(MAX_FAILOVER_MS, Math.max(MIN_FAILOVER_MS, server.rttMs * FAILOVER_RTTS))
     request.nextMs = request.servers.length > 0 ? nowMs + waitMs : NEVER
     const attempt: Attempt = {
       ...{ request, server, transaction: -1, sentMs: nowMs, dueMs: NEVER, sent: 0 },
-      kept: server.idUntilMs > nowMs,
+      usesCachedId: server.idExpiresAtMs > nowMs,
     }
     attempt.transaction = this.transactionOf(attempt)
     request.attempts.add(attempt)
-    if (attempt.kept) this.sendRequest(attempt, nowMs)
+    if (attempt.usesCachedId) this.sendRequest(attempt, nowMs)
     else this.waitForId(attempt, nowMs)
   }
 
@@ -217,8 +217,8 @@ export class UdpRequests {
   private sendRequest(attempt: Attempt, nowMs: number): void {
     const { server, request, transaction } = attempt
     attempt.sentMs = nowMs
-    attempt.dueMs = nowMs + (attempt.kept ? CACHED_ID_TIMEOUT_MS : RETRANSMIT_MS * 2 ** attempt.sent++)
-    this.send(server, encodeRequest(request.asking.make(server.id, transaction)))
+    attempt.dueMs = nowMs + (attempt.usesCachedId ? CACHED_ID_TIMEOUT_MS : RETRANSMIT_MS * 2 ** attempt.sent++)
+    this.send(server, encodeRequest(request.spec.buildRequest(server.id, transaction)))
   }
 
   private waitForId(attempt: Attempt, nowMs: number): void {
@@ -240,14 +240,14 @@ export class UdpRequests {
 
   private connected(server: Server, id: bigint, nowMs: number): void {
     const { sentMs, sent } = server.connect!
-    if (sent === 1) server.roundMs = nowMs - sentMs
+    if (sent === 1) server.rttMs = nowMs - sentMs
     // Two addresses that issue the same connection ID share a secret, so they are replicas of one cluster.
     const other = this.ids.get(id)
     if (other === undefined && this.ids.size === MAX_SERVERS) this.ids.clear()
-    if (other !== undefined) this.hosts.join(server.address, other)
+    if (other !== undefined) this.hosts.markSameTracker(server.address, other)
     this.ids.set(id, server.address)
     server.id = id
-    server.idUntilMs = nowMs + CONNECTION_ID_TTL_MS
+    server.idExpiresAtMs = nowMs + CONNECTION_ID_TTL_MS
     const waiting = [...server.waiting]
     this.disconnect(server)
     for (const attempt of waiting) this.sendRequest(attempt, nowMs)
@@ -256,17 +256,17 @@ export class UdpRequests {
   /** Retries an attempt whose connection ID may be invalid or has expired. */
   private renewConnectionId(attempt: Attempt, nowMs: number): void {
     const { server } = attempt
-    attempt.kept = false
+    attempt.usesCachedId = false
     // Keep the cached ID if another request obtained it after this attempt was sent.
-    if (server.idUntilMs - CONNECTION_ID_TTL_MS <= attempt.sentMs) server.idUntilMs = LONG_AGO
-    if (server.idUntilMs > nowMs) this.sendRequest(attempt, nowMs)
+    if (server.idExpiresAtMs - CONNECTION_ID_TTL_MS <= attempt.sentMs) server.idExpiresAtMs = LONG_AGO
+    if (server.idExpiresAtMs > nowMs) this.sendRequest(attempt, nowMs)
     else this.waitForId(attempt, nowMs)
   }
 
   private finish(request: Pending, outcome: Outcome): void {
     if (!this.pending.has(request)) return
     this.forget(request)
-    request.asking.done(outcome)
+    request.spec.done(outcome)
   }
 
   private forget(request: Pending): void {

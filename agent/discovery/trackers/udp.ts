@@ -3,7 +3,7 @@
 
 import { randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
-import type { Hosts } from './hosts.ts'
+import type { TrackerHosts } from './hosts.ts'
 import { type Endpoint, type UdpRequestSpec, UdpRequests } from './udp-requests.ts'
 
 /** Receive buffer size. Responses for 1,000 torrents may arrive at once. */
@@ -12,11 +12,11 @@ const MAX_SLEEP_MS = 60_000
 
 export type UdpTrackers = {
   /** Starts a request. Returns a function that cancels it. */
-  ask(spec: UdpRequestSpec): () => void
+  send(spec: UdpRequestSpec): () => void
   close(): void
 }
 
-export function openUdpTrackers(hosts: Hosts): UdpTrackers {
+export function openUdpTrackers(hosts: TrackerHosts): UdpTrackers {
   const sockets = new Map<4 | 6, Socket>()
   let timer: NodeJS.Timeout | undefined
   let dueMs = Number.POSITIVE_INFINITY
@@ -40,7 +40,7 @@ export function openUdpTrackers(hosts: Hosts): UdpTrackers {
       lookup: (host, _options, found) => found(null, host, family),
     })
     socket.on('message', (bytes, { address: from, port }) => {
-      requests.heard(now(), { address: from, port }, bytes)
+      requests.receive(now(), { address: from, port }, bytes)
       wake()
     })
     // An unavailable address family is reported through the `send` callback instead.
@@ -63,7 +63,7 @@ export function openUdpTrackers(hosts: Hosts): UdpTrackers {
       )
   }
   return {
-    ask(spec) {
+    send(spec) {
       const cancel = requests.ask(now(), spec)
       wake()
       return cancel

@@ -16,7 +16,7 @@ let group: DiffieHellman | null = null
 const padded = (key: Buffer): Buffer => Buffer.concat([Buffer.alloc(PUBLIC_KEY_BYTES - key.length), key])
 
 /** The key pair of one connection. */
-export type Keys = Pick<KeyPair, 'publicKey' | 'secretWith'>
+export type Keys = Pick<KeyPair, 'publicKey' | 'sharedSecret'>
 
 export class KeyPair {
   private readonly privateKey = randomBytes(PRIVATE_KEY_BYTES)
@@ -30,7 +30,7 @@ export class KeyPair {
   }
 
   /** Returns the shared secret, or null if the peer's public key is invalid. */
-  secretWith(publicKey: Uint8Array): Buffer | null {
+  sharedSecret(publicKey: Uint8Array): Buffer | null {
     group!.setPrivateKey(this.privateKey)
     try {
       return padded(group!.computeSecret(publicKey))
@@ -40,8 +40,8 @@ export class KeyPair {
   }
 }
 
-export function hashOf(word: string, ...more: readonly Uint8Array[]): Buffer {
-  const hash = createHash('sha1').update(word)
+export function hashOf(label: string, ...more: readonly Uint8Array[]): Buffer {
+  const hash = createHash('sha1').update(label)
   for (const bytes of more) hash.update(bytes)
   return hash.digest()
 }
@@ -56,7 +56,7 @@ export function maskWithSecret(name: Uint8Array, secret: Uint8Array): Buffer {
 }
 
 /** Returns the RC4 streams of the initiator (`dialler`) and the receiver (`dialled`). */
-export const streamsOf = (secret: Uint8Array, infoHash: Uint8Array): { dialler: Rc4; dialled: Rc4 } => ({
-  dialler: new Rc4(hashOf('keyA', secret, infoHash)),
-  dialled: new Rc4(hashOf('keyB', secret, infoHash)),
+export const streamsOf = (secret: Uint8Array, infoHash: Uint8Array): { initiator: Rc4; receiver: Rc4 } => ({
+  initiator: new Rc4(hashOf('keyA', secret, infoHash)),
+  receiver: new Rc4(hashOf('keyB', secret, infoHash)),
 })

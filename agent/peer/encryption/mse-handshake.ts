@@ -28,7 +28,7 @@ export type MseCallbacks = {
   /**
    * Called on success. `first` holds decrypted bytes that have already arrived and must be processed first.
    */
-  agreed(messenger: PeerTransport, first: Buffer): void
+  onEstablished(transport: PeerTransport, first: Buffer): void
   failed(reason: string): void
 }
 
@@ -36,59 +36,59 @@ const randomPadding = (): Buffer => randomBytes(randomInt(MAX_PADDING_BYTES + 1)
 
 /** Shared by both sides of the handshake. Buffers input until the next step has enough. */
 abstract class MseHandshake implements TransportListener {
-  protected readonly messenger: PeerTransport
-  protected readonly result: MseCallbacks
+  protected readonly transport: PeerTransport
+  protected readonly callbacks: MseCallbacks
   protected readonly keys: Keys
   protected secret: Buffer = Buffer.alloc(0)
-  protected here: Buffer = Buffer.alloc(0)
+  protected buffered: Buffer = Buffer.alloc(0)
   /** The next step. It consumes buffered input and returns false if it needs more. */
   protected next: (() => boolean) | null = () => this.readKey()
 
-  constructor(messenger: PeerTransport, result: MseCallbacks, keys: Keys) {
-    this.messenger = messenger
-    this.result = result
+  constructor(transport: PeerTransport, result: MseCallbacks, keys: Keys) {
+    this.transport = transport
+    this.callbacks = result
     this.keys = keys
-    messenger.hears = this
+    transport.listener = this
   }
 
-  protected abstract keyHeard(): void
+  protected abstract onPeerKey(): void
 
-  bytes(bytes: Buffer, from: number, to: number): void {
-    this.here = Buffer.concat([this.here, bytes.subarray(from, to)])
+  onData(bytes: Buffer, from: number, to: number): void {
+    this.buffered = Buffer.concat([this.buffered, bytes.subarray(from, to)])
     while (this.next?.()) {}
   }
 
   closed(reason: string): void {
-    if (this.next !== null) this.result.failed(reason)
+    if (this.next !== null) this.callbacks.failed(reason)
     this.next = null
   }
 
   protected fail(reason: string): false {
     this.next = null
-    this.messenger.close()
-    this.result.failed(reason)
+    this.transport.close()
+    this.callbacks.failed(reason)
     return false
   }
 
   private readKey(): boolean {
-    if (this.here.length < PUBLIC_KEY_BYTES) return false
-    const secret = this.keys.secretWith(this.take(PUBLIC_KEY_BYTES))
+    if (this.buffered.length < PUBLIC_KEY_BYTES) return false
+    const secret = this.keys.sharedSecret(this.take(PUBLIC_KEY_BYTES))
     if (secret === null) return this.fail('invalid MSE public key')
     this.secret = secret
-    this.keyHeard()
+    this.onPeerKey()
     return true
   }
 
   protected take(bytes: number): Buffer {
-    const taken = this.here.subarray(0, bytes)
-    this.here = this.here.subarray(bytes)
+    const taken = this.buffered.subarray(0, bytes)
+    this.buffered = this.buffered.subarray(bytes)
     return taken
   }
 
   /** Skips the padding up to and including `mark`. Returns false if the mark has not been found. */
-  protected find(mark: Uint8Array): boolean {
-    const at = this.here.indexOf(mark)
-    if (at > MAX_PADDING_BYTES || (at < 0 && this.here.length > MAX_PADDING_BYTES + mark.length))
+  protected skipTo(mark: Uint8Array): boolean {
+    const at = this.buffered.indexOf(mark)
+    if (at > MAX_PADDING_BYTES || (at < 0 && this.buffered.length > MAX_PADDING_BYTES + mark.length))
       return this.fail('the peer does not support MSE')
     if (at >= 0) this.take(at + mark.length)
     return at >= 0
@@ -103,18 +103,18 @@ abstract class MseHandshake implements TransportListener {
   protected write(stream: Rc4, ...parts: readonly Uint8Array[]): void {
     const bytes = Buffer.concat(parts)
     stream.apply(bytes, 0, bytes.length)
-    this.messenger.write(bytes)
+    this.transport.write(bytes)
   }
 
   /** Completes the handshake. `already` is decrypted payload that precedes the remaining buffered bytes. */
-  protected goOn(method: number, reading: Rc4, writing: Rc4, already: Buffer): false {
+  protected complete(method: number, decryptor: Rc4, encryptor: Rc4, initialPayload: Buffer): false {
     this.next = null
-    const rest = this.here
-    if (method === PLAIN) this.result.agreed(this.messenger, Buffer.concat([already, rest]))
+    const rest = this.buffered
+    if (method === PLAIN) this.callbacks.onEstablished(this.transport, Buffer.concat([initialPayload, rest]))
     else {
-      reading.apply(rest, 0, rest.length)
-      const first = Buffer.concat([already, rest])
-      this.result.agreed(new EncryptedTransport(this.messenger, reading, writing), first)
+      decryptor.apply(rest, 0, rest.length)
+      const first = Buffer.concat([initialPayload, rest])
+      this.callbacks.onEstablished(new EncryptedTransport(this.transport, decryptor, encryptor), first)
     }
     return false
   }
@@ -133,42 +133,42 @@ export class MseInitiator extends MseHandshake {
 
   /** If `always` is true, only RC4 is offered. */
   constructor(
-    messenger: PeerTransport,
+    transport: PeerTransport,
     infoHash: Uint8Array,
-    always: boolean,
+    requireEncryption: boolean,
     result: MseCallbacks,
     keys: Keys = new KeyPair(),
   ) {
-    super(messenger, result, keys)
+    super(transport, result, keys)
     this.infoHash = infoHash
-    this.methods = always ? ENCRYPTED : PLAIN | ENCRYPTED
-    messenger.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
+    this.methods = requireEncryption ? ENCRYPTED : PLAIN | ENCRYPTED
+    transport.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
   }
 
-  protected keyHeard(): void {
+  protected onPeerKey(): void {
     const { secret, infoHash } = this
-    const { dialler, dialled } = streamsOf(secret, infoHash)
-    this.messenger.write(
+    const { initiator, receiver } = streamsOf(secret, infoHash)
+    this.transport.write(
       Buffer.concat([hashOf('req1', secret), maskWithSecret(obfuscatedInfoHash(infoHash), secret)]),
     )
     const padding = randomPadding()
     this.write(
-      dialler,
+      initiator,
       ...[Buffer.alloc(VC_BYTES), number(this.methods, 4)],
       ...[number(padding.length, 2), padding, number(0, 2)],
     )
     const check = new Uint8Array(VC_BYTES)
-    dialled.apply(check, 0, VC_BYTES)
+    receiver.apply(check, 0, VC_BYTES)
     this.next = () => {
-      if (!this.find(check)) return false
-      this.next = () => this.readCryptoSelect(dialler, dialled)
+      if (!this.skipTo(check)) return false
+      this.next = () => this.readCryptoSelect(initiator, receiver)
       return true
     }
   }
 
-  private readCryptoSelect(dialler: Rc4, dialled: Rc4): boolean {
-    if (this.here.length < 6) return false
-    const header = this.decrypt(dialled, 6)
+  private readCryptoSelect(initiator: Rc4, receiver: Rc4): boolean {
+    if (this.buffered.length < 6) return false
+    const header = this.decrypt(receiver, 6)
     const [method, paddingBytes] = [header.readUInt32BE(0), header.readUInt16BE(4)]
     if (
       (method !== PLAIN && method !== ENCRYPTED) ||
@@ -177,9 +177,9 @@ export class MseInitiator extends MseHandshake {
     )
       return this.fail('the peer selected an MSE method that was not offered')
     this.next = () => {
-      if (this.here.length < paddingBytes) return false
-      this.decrypt(dialled, paddingBytes)
-      return this.goOn(method, dialled, dialler, Buffer.alloc(0))
+      if (this.buffered.length < paddingBytes) return false
+      this.decrypt(receiver, paddingBytes)
+      return this.complete(method, receiver, initiator, Buffer.alloc(0))
     }
     return true
   }
@@ -190,58 +190,58 @@ export class MseInitiator extends MseHandshake {
  * torrent.
  */
 export class MseReceiver extends MseHandshake {
-  private readonly torrentNamed: (name: Buffer) => Uint8Array | null
-  private readonly always: boolean
+  private readonly findTorrent: (name: Buffer) => Uint8Array | null
+  private readonly requireEncryption: boolean
 
   constructor(
-    messenger: PeerTransport,
-    torrentNamed: (name: Buffer) => Uint8Array | null,
-    always: boolean,
+    transport: PeerTransport,
+    findTorrent: (name: Buffer) => Uint8Array | null,
+    requireEncryption: boolean,
     result: MseCallbacks,
     keys: Keys = new KeyPair(),
   ) {
-    super(messenger, result, keys)
-    this.torrentNamed = torrentNamed
-    this.always = always
+    super(transport, result, keys)
+    this.findTorrent = findTorrent
+    this.requireEncryption = requireEncryption
   }
 
-  protected keyHeard(): void {
-    this.messenger.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
+  protected onPeerKey(): void {
+    this.transport.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
     const mark = hashOf('req1', this.secret)
     this.next = () => {
-      if (!this.find(mark)) return false
+      if (!this.skipTo(mark)) return false
       this.next = () => this.readCryptoProvide()
       return true
     }
   }
 
   private readCryptoProvide(): boolean {
-    if (this.here.length < HASH_BYTES + VC_BYTES + 6) return false
-    const infoHash = this.torrentNamed(maskWithSecret(this.take(HASH_BYTES), this.secret))
+    if (this.buffered.length < HASH_BYTES + VC_BYTES + 6) return false
+    const infoHash = this.findTorrent(maskWithSecret(this.take(HASH_BYTES), this.secret))
     if (infoHash === null) return this.fail('unknown info-hash')
-    const { dialler, dialled } = streamsOf(this.secret, infoHash)
-    const header = this.decrypt(dialler, VC_BYTES + 6)
+    const { initiator, receiver } = streamsOf(this.secret, infoHash)
+    const header = this.decrypt(initiator, VC_BYTES + 6)
     const methods = header.readUInt32BE(VC_BYTES)
     const paddingBytes = header.readUInt16BE(VC_BYTES + 4)
-    const method = (methods & PLAIN) !== 0 && !this.always ? PLAIN : methods & ENCRYPTED
+    const method = (methods & PLAIN) !== 0 && !this.requireEncryption ? PLAIN : methods & ENCRYPTED
     if (header.subarray(0, VC_BYTES).some((byte) => byte !== 0) || paddingBytes > MAX_PADDING_BYTES)
       return this.fail('invalid MSE handshake')
     if (method === 0) return this.fail('the peer offers no acceptable MSE method')
     this.next = () => {
-      if (this.here.length < paddingBytes + 2) return false
-      const firstBytes = this.decrypt(dialler, paddingBytes + 2).readUInt16BE(paddingBytes)
-      this.next = () => this.readInitialPayload(method, firstBytes, dialler, dialled)
+      if (this.buffered.length < paddingBytes + 2) return false
+      const firstBytes = this.decrypt(initiator, paddingBytes + 2).readUInt16BE(paddingBytes)
+      this.next = () => this.readInitialPayload(method, firstBytes, initiator, receiver)
       return true
     }
     return true
   }
 
   /** Reads the initial payload (IA), which is encrypted regardless of the selected method. */
-  private readInitialPayload(method: number, bytes: number, dialler: Rc4, dialled: Rc4): boolean {
-    if (this.here.length < bytes) return false
-    const first = this.decrypt(dialler, bytes)
+  private readInitialPayload(method: number, bytes: number, initiator: Rc4, receiver: Rc4): boolean {
+    if (this.buffered.length < bytes) return false
+    const first = this.decrypt(initiator, bytes)
     const padding = randomPadding()
-    this.write(dialled, Buffer.alloc(VC_BYTES), number(method, 4), number(padding.length, 2), padding)
-    return this.goOn(method, dialler, dialled, first)
+    this.write(receiver, Buffer.alloc(VC_BYTES), number(method, 4), number(padding.length, 2), padding)
+    return this.complete(method, initiator, receiver, first)
   }
 }

@@ -9,36 +9,36 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
   readonly port: number
   readonly incoming: boolean
   readonly encrypted = true
-  hears: TransportListener = { bytes: () => {}, closed: () => {} }
+  listener: TransportListener = { onData: () => {}, closed: () => {} }
   private readonly inner: PeerTransport
-  private readonly reading: Rc4
-  private readonly writing: Rc4
+  private readonly decryptor: Rc4
+  private readonly encryptor: Rc4
 
-  constructor(inner: PeerTransport, reading: Rc4, writing: Rc4) {
+  constructor(inner: PeerTransport, decryptor: Rc4, encryptor: Rc4) {
     this.address = inner.address
     this.port = inner.port
     this.incoming = inner.incoming
     this.inner = inner
-    this.reading = reading
-    this.writing = writing
-    inner.hears = this
+    this.decryptor = decryptor
+    this.encryptor = encryptor
+    inner.listener = this
   }
 
-  bytes(bytes: Buffer, from: number, to: number): void {
-    this.reading.apply(bytes, from, to)
-    this.hears.bytes(bytes, from, to)
+  onData(bytes: Buffer, from: number, to: number): void {
+    this.decryptor.apply(bytes, from, to)
+    this.listener.onData(bytes, from, to)
   }
 
   closed(reason: string): void {
-    this.hears.closed(reason)
+    this.listener.closed(reason)
   }
 
-  get waitingBytes(): number {
-    return this.inner.waitingBytes
+  get bufferedBytes(): number {
+    return this.inner.bufferedBytes
   }
 
-  gather(): void {
-    this.inner.gather()
+  cork(): void {
+    this.inner.cork()
   }
 
   send(): void {
@@ -47,7 +47,7 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
 
   write(bytes: Uint8Array, taken?: () => void): void {
     const copy = Buffer.from(bytes)
-    this.writing.apply(copy, 0, copy.length)
+    this.encryptor.apply(copy, 0, copy.length)
     this.inner.write(copy, taken)
   }
 

@@ -24,7 +24,7 @@ class TcpTransport implements PeerTransport {
   port: number
   readonly incoming: boolean
   readonly encrypted = false
-  hears: TransportListener
+  listener: TransportListener
   private readonly socket: Socket
   /** Number of consecutive reads that filled the buffer. */
   private reads = 0
@@ -36,18 +36,18 @@ class TcpTransport implements PeerTransport {
     this.address = address
     this.port = port
     this.incoming = incoming
-    this.hears = listener
+    this.listener = listener
     socket.on('error', (error: NodeJS.ErrnoException) => {
       this.closeReason = error.code ?? error.message
     })
-    socket.on('close', () => this.hears.closed(this.closeReason))
+    socket.on('close', () => this.listener.closed(this.closeReason))
   }
 
-  get waitingBytes(): number {
+  get bufferedBytes(): number {
     return this.socket.writableLength
   }
 
-  gather(): void {
+  cork(): void {
     this.socket.cork()
   }
 
@@ -61,7 +61,7 @@ class TcpTransport implements PeerTransport {
 
   /** Passes received bytes to the listener. */
   read(buffer: Buffer, count: number): void {
-    this.hears.bytes(buffer, 0, count)
+    this.listener.onData(buffer, 0, count)
     if (count < READ_BYTES) this.reads = 0
     else if (++this.reads === MAX_READS_PER_TICK) {
       this.socket.pause()
@@ -91,11 +91,11 @@ class TcpTransport implements PeerTransport {
 }
 
 /** Returns the `onread` option for the shared buffer. `of` is filled in after the socket is created. */
-function sharedOnRead(of: { messenger: TcpTransport | null }) {
+function sharedOnRead(ref: { transport: TcpTransport | null }) {
   sharedReadBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES)
   const buffer = sharedReadBuffer
   const callback = (count: number): boolean => {
-    of.messenger?.read(buffer, count)
+    ref.transport?.read(buffer, count)
     return true
   }
   return { buffer, callback }
@@ -112,34 +112,34 @@ export function dialTcp(
   listener: TransportListener,
   opened: () => void,
 ): PeerTransport {
-  const of: { messenger: TcpTransport | null } = { messenger: null }
-  const socket = dial({ host: address, port, noDelay: true, onread: sharedOnRead(of) })
-  const messenger = new TcpTransport(socket, address, port, false, listener)
-  of.messenger = messenger
+  const ref: { transport: TcpTransport | null } = { transport: null }
+  const socket = dial({ host: address, port, noDelay: true, onread: sharedOnRead(ref) })
+  const transport = new TcpTransport(socket, address, port, false, listener)
+  ref.transport = transport
   const timeout = setTimeout(() => socket.destroy(new Error('no response')), timeoutMs)
   socket.once('connect', () => {
     clearTimeout(timeout)
     opened()
   })
   socket.once('close', () => clearTimeout(timeout))
-  return messenger
+  return transport
 }
 
 /** Listens on `host`, dual-stack if it is `::`. Rejects if binding fails. */
 export function listenTcp(
   host: string,
   port: number,
-  accept: (messenger: PeerTransport) => void,
+  accept: (transport: PeerTransport) => void,
 ): Promise<Server> {
   const server = createServer({ pauseOnConnect: true, noDelay: true }, (accepted) => {
     const address = accepted.remoteAddress?.replace(MAPPED, '')
     const remotePort = accepted.remotePort
     if (address === undefined || remotePort === undefined) accepted.destroy()
     else {
-      const of: { messenger: TcpTransport | null } = { messenger: null }
-      const socket = withSharedBuffer(accepted, of)
-      of.messenger = new TcpTransport(socket, address, remotePort, true, NOOP_LISTENER)
-      accept(of.messenger)
+      const ref: { transport: TcpTransport | null } = { transport: null }
+      const socket = withSharedBuffer(accepted, ref)
+      ref.transport = new TcpTransport(socket, address, remotePort, true, NOOP_LISTENER)
+      accept(ref.transport)
       socket.resume()
     }
   })
@@ -154,7 +154,7 @@ export function listenTcp(
   })
 }
 
-const NOOP_LISTENER: TransportListener = { bytes: () => {}, closed: () => {} }
+const NOOP_LISTENER: TransportListener = { onData: () => {}, closed: () => {} }
 
 type WithHandle = { _handle?: object | null }
 
@@ -162,13 +162,13 @@ type WithHandle = { _handle?: object | null }
  * Node supports `onread` only when a socket is constructed, so this moves the accepted connection's handle to
  * a new socket. If the private `_handle` is unavailable, it falls back to ordinary `data` events.
  */
-function withSharedBuffer(accepted: Socket, of: { messenger: TcpTransport | null }): Socket {
+function withSharedBuffer(accepted: Socket, ref: { transport: TcpTransport | null }): Socket {
   const handle = (accepted as WithHandle)._handle
   if (handle === undefined || handle === null) {
-    accepted.on('data', (chunk: Buffer) => of.messenger?.hears.bytes(chunk, 0, chunk.length))
+    accepted.on('data', (chunk: Buffer) => ref.transport?.listener.onData(chunk, 0, chunk.length))
     return accepted
   }
   ;(accepted as WithHandle)._handle = null
   accepted.destroy()
-  return new Socket({ handle, onread: sharedOnRead(of) } as ConstructorParameters<typeof Socket>[0])
+  return new Socket({ handle, onread: sharedOnRead(ref) } as ConstructorParameters<typeof Socket>[0])
 }

@@ -7,11 +7,11 @@ export type PeerTransport = {
   readonly incoming: boolean
   readonly encrypted: boolean
   /** The listener for incoming data. It is replaced when a handshake completes. */
-  hears: TransportListener
+  listener: TransportListener
   /** Bytes written but not yet accepted by the OS. */
-  readonly waitingBytes: number
+  readonly bufferedBytes: number
   /** Corks the stream. Writes are held until `send` and go out in one system call if possible. */
-  gather(): void
+  cork(): void
   send(): void
   /**
    * Writes `bytes`. The caller must not modify them until `taken` is called, or ever if `taken` is omitted.
@@ -26,7 +26,7 @@ export type PeerTransport = {
 
 export type TransportListener = {
   /** Receives data. `bytes` is valid only during the call and may be modified. */
-  bytes(bytes: Buffer, from: number, to: number): void
+  onData(bytes: Buffer, from: number, to: number): void
   /** Called once, after all other calls. */
   closed(reason: string): void
 }

@@ -18,20 +18,20 @@ test('accepts only paths that resolve to a location inside the allowed directori
   await symlink(top, join(downloads, 'up'))
   await symlink(shared, join(downloads, 'there'))
   await symlink(join(top, 'not-yet'), join(downloads, 'dangling'))
-  const places = new AllowedPaths([downloads, shared])
+  const allowedPaths = new AllowedPaths([downloads, shared])
 
-  assert.equal(await places.inside(downloads), downloads)
-  assert.equal(await places.inside('new/folder'), join(downloads, 'new/folder'))
-  assert.equal(await places.inside(join(downloads, 'there/film')), join(shared, 'film'))
+  assert.equal(await allowedPaths.resolveAllowed(downloads), downloads)
+  assert.equal(await allowedPaths.resolveAllowed('new/folder'), join(downloads, 'new/folder'))
+  assert.equal(await allowedPaths.resolveAllowed(join(downloads, 'there/film')), join(shared, 'film'))
   for (const path of [
     ...['..', '../secret', '/etc/passwd', 'up/secret', 'up/new', 'dangling', 'dangling/x', 'a\0b'],
     join(top, 'downloads-of-others'),
   ])
-    await assert.rejects(places.inside(path), CommandError, path)
+    await assert.rejects(allowedPaths.resolveAllowed(path), CommandError, path)
 
-  const { entries } = await places.browse(downloads)
+  const { entries } = await allowedPaths.browse(downloads)
   assert.deepEqual(entries, [{ name: 'there', folder: true, sizeBytes: 0 }])
-  assert.deepEqual((await places.browse(shared)).entries, [{ name: 'film', folder: false, sizeBytes: 4 }])
-  assert.deepEqual((await places.browse(undefined)).entries.length, 2)
-  await assert.rejects(places.browse(top), CommandError)
+  assert.deepEqual((await allowedPaths.browse(shared)).entries, [{ name: 'film', folder: false, sizeBytes: 4 }])
+  assert.deepEqual((await allowedPaths.browse(undefined)).entries.length, 2)
+  await assert.rejects(allowedPaths.browse(top), CommandError)
 })

@@ -25,17 +25,17 @@ export class AllowedPaths {
    * Returns `path` with symbolic links resolved. Its last components need not exist yet. Rejects with a
    * `forbidden` error if it is outside the allowed directories.
    */
-  async inside(path: string): Promise<string> {
+  async resolveAllowed(path: string): Promise<string> {
     if (path.includes('\0')) throw new CommandError('forbidden', 'a path must not contain a NUL byte')
-    const real = await realPath(resolve(this.roots[0]!, path))
-    if ((await this.boundary.zoneOf(real)) === 'reserved')
+    const resolved = await realPath(resolve(this.roots[0]!, path))
+    if ((await this.boundary.zoneOf(resolved)) === 'reserved')
       throw new CommandError(
         'forbidden',
         `${path} is in Skep's data directory, which cannot hold torrents; choose another directory`,
       )
     for (const root of this.roots) {
-      const below = relative(await realPath(root), real)
-      if (below !== '..' && !below.startsWith(`..${sep}`) && resolve(below) !== below) return real
+      const below = relative(await realPath(root), resolved)
+      if (below !== '..' && !below.startsWith(`..${sep}`) && resolve(below) !== below) return resolved
     }
     throw new CommandError(
       'forbidden',
@@ -50,23 +50,23 @@ export class AllowedPaths {
   async browse(path: string | undefined): Promise<Folder> {
     if (path === undefined)
       return { path: '', entries: this.roots.map((name) => ({ name, folder: true, sizeBytes: 0 })) }
-    const real = await this.inside(path)
-    const names = await readdir(real).catch((error: NodeJS.ErrnoException) => {
+    const resolved = await this.resolveAllowed(path)
+    const names = await readdir(resolved).catch((error: NodeJS.ErrnoException) => {
       throw new CommandError(error.code === 'ENOENT' ? 'unknown' : 'impossible', `${path}: ${error.message}`)
     })
     const entries: Folder['entries'][number][] = []
     for (const name of names.sort().slice(0, MAX_ENTRIES)) {
-      const found = await this.statAllowed(join(real, name))
+      const found = await this.statAllowed(join(resolved, name))
       if (found !== null)
         entries.push({ name, folder: found.isDirectory(), sizeBytes: found.isFile() ? found.size : 0 })
     }
-    return { path: real, entries }
+    return { path: resolved, entries }
   }
 
   /** Returns the stats of `path`, or null if it is missing or leads outside the allowed directories. */
   private async statAllowed(path: string): Promise<Stats | null> {
     try {
-      return await stat(await this.inside(path))
+      return await stat(await this.resolveAllowed(path))
     } catch {
       return null
     }

@@ -8,7 +8,7 @@ const MAX_ENTRIES = 100
 
 export class EventLog {
   /** Log entries, oldest first. */
-  lines: readonly LogRow[] = []
+  entries: readonly LogRow[] = []
   private readonly now: () => number
 
   /** `now` returns Unix time in milliseconds. */
@@ -16,30 +16,30 @@ export class EventLog {
     this.now = now
   }
 
-  readonly note = (what: LogRow['what'], about = ''): void => {
-    const last = this.lines.at(-1)
-    if (last?.what === what && last.about === about) return
-    this.lines = [...this.lines.slice(1 - MAX_ENTRIES), { at: this.now(), what, about }]
+  readonly add = (kind: LogRow['kind'], detail = ''): void => {
+    const last = this.entries.at(-1)
+    if (last?.kind === kind && last.detail === detail) return
+    this.entries = [...this.entries.slice(1 - MAX_ENTRIES), { at: this.now(), kind, detail }]
   }
 
   /** Logs each tracker whose status or error has changed, and removes that tracker's previous entry. */
-  hear(trackers: readonly TrackerView[]): void {
+  recordTrackerStatus(trackers: readonly TrackerView[]): void {
     for (const { tracker, state, message } of trackers) {
-      const [what, about] =
+      const [kind, detail] =
         state === 'working'
-          ? (['answers', tracker] as const)
+          ? (['tracker-working', tracker] as const)
           : state === 'failing' || state === 'unusable'
-            ? (['silent', `${tracker}: ${message}`] as const)
+            ? (['tracker-error', `${tracker}: ${message}`] as const)
             : []
-      if (what === undefined) continue
-      const last = this.lines.find(
-        (line) =>
-          (line.what === 'answers' && line.about === tracker) ||
-          (line.what === 'silent' && line.about.startsWith(`${tracker}: `)),
+      if (kind === undefined) continue
+      const last = this.entries.find(
+        (entry) =>
+          (entry.kind === 'tracker-working' && entry.detail === tracker) ||
+          (entry.kind === 'tracker-error' && entry.detail.startsWith(`${tracker}: `)),
       )
-      if (last?.what === what && last.about === about) continue
-      this.lines = this.lines.filter((line) => line !== last)
-      this.note(what, about)
+      if (last?.kind === kind && last.detail === detail) continue
+      this.entries = this.entries.filter((entry) => entry !== last)
+      this.add(kind, detail)
     }
   }
 }

@@ -8,7 +8,7 @@ import type { TorrentRecord } from './state-store.ts'
 import type { TorrentRun } from '../../engine/torrent-loop.ts'
 import type { Candidate, Rank } from '../../torrent/state/events.ts'
 
-const WANTED: { readonly [P in FilePriority]: number } = { skip: 0, low: 1, normal: 2, high: 3 }
+const PRIORITY_VALUES: { readonly [P in FilePriority]: number } = { skip: 0, low: 1, normal: 2, high: 3 }
 const RANKS: { readonly [P in PeerPriority]: Rank } = {
   ban: 'banned',
   normal: 'normal',
@@ -17,7 +17,7 @@ const RANKS: { readonly [P in PeerPriority]: Rank } = {
 }
 
 /** A change of limits, in bytes per second. Null means unlimited, and undefined leaves a limit unchanged. */
-export type LimitsSet = {
+export type LimitsUpdate = {
   readonly down?: number | null | undefined
   readonly up?: number | null | undefined
 }
@@ -44,9 +44,9 @@ const DEFAULT_PEER_SETTINGS = { priority: 'normal', down: null, up: null } as co
 export function withPeerSettings(
   peers: TorrentRecord['peers'],
   { address, port }: Candidate,
-  said: Partial<PeerSettings>,
+  overrides: Partial<PeerSettings>,
 ): TorrentRecord['peers'] {
-  const settings = { ...DEFAULT_PEER_SETTINGS, ...peers[address], ...said, port }
+  const settings = { ...DEFAULT_PEER_SETTINGS, ...peers[address], ...overrides, port }
   const { [address]: _, ...others } = peers
   const hasOverrides = settings.priority !== 'normal' || settings.down !== null || settings.up !== null
   return hasOverrides ? { ...others, [address]: settings } : others
@@ -62,8 +62,8 @@ export function candidateOf(peer: string): Candidate {
 }
 
 /** Returns the engine's priority (0 to 3) for each file, or null if all are normal. */
-export const wantedFiles = ({ files }: Contents, said: TorrentRecord['files']): readonly number[] | null =>
-  Object.keys(said).length === 0 ? null : files.map((_, file) => WANTED[said[file] ?? 'normal'])
+export const wantedFiles = ({ files }: Contents, overrides: TorrentRecord['files']): readonly number[] | null =>
+  Object.keys(overrides).length === 0 ? null : files.map((_, file) => PRIORITY_VALUES[overrides[file] ?? 'normal'])
 
 type FilePriorityChange = { readonly file: number; readonly priority: FilePriority }
 
@@ -73,30 +73,30 @@ type FilePriorityChange = { readonly file: number; readonly priority: FilePriori
  */
 export function withFiles(
   contents: Contents,
-  kept: TorrentRecord['files'],
+  priorities: TorrentRecord['files'],
   files: readonly FilePriorityChange[],
 ): TorrentRecord['files'] {
-  const shown = shownFiles(contents)
-  const said = { ...kept }
+  const visible = visibleFiles(contents)
+  const overrides = { ...priorities }
   for (const { file, priority } of files) {
-    const at = shown[file]
+    const at = visible[file]
     if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
-    said[at] = priority
+    overrides[at] = priority
   }
-  return said
+  return overrides
 }
 
 /**
  * Maps the file numbers that users see to indexes in the torrent. Pad files are omitted, so the numbering has
  * no gaps.
  */
-export const shownFiles = ({ files }: Contents): readonly number[] =>
+export const visibleFiles = ({ files }: Contents): readonly number[] =>
   files.flatMap(({ padding }, file) => (padding ? [] : file))
 
 /** Returns the total size of the files that are not skipped, excluding pad files. */
-export const wantedBytes = ({ files }: Contents, said: TorrentRecord['files']): number =>
+export const wantedBytes = ({ files }: Contents, overrides: TorrentRecord['files']): number =>
   files.reduce(
-    (sum, { lengthBytes, padding }, file) => (padding || said[file] === 'skip' ? sum : sum + lengthBytes),
+    (sum, { lengthBytes, padding }, file) => (padding || overrides[file] === 'skip' ? sum : sum + lengthBytes),
     0,
   )
 
@@ -109,15 +109,15 @@ export function applyPeerSettings(
 ): void {
   const { priority, down, up } = settings ?? DEFAULT_PEER_SETTINGS
   run.limitPeer(address, { down, up })
-  run.hear({ kind: 'rank', address, rank: RANKS[priority] })
+  run.handleEvent({ kind: 'rank', address, rank: RANKS[priority] })
   // Connect to a pinned peer right away. An unbanned peer must be added again, because the ban removed it.
   const { port } = settings ?? before ?? { port: 0 }
   const isUnbanned = before?.priority === 'ban' && priority !== 'ban'
-  if ((priority === 'pin' || isUnbanned) && port > 0) run.found('manual', [{ address, port }])
+  if ((priority === 'pin' || isUnbanned) && port > 0) run.addCandidates('manual', [{ address, port }])
 }
 
 /** Applies the saved sequential mode and peer settings to a torrent that is starting. */
-export function applySavedSettings(run: TorrentRun, kept: TorrentRecord): void {
-  if (kept.sequential) run.hear({ kind: 'sequential', on: true })
-  for (const [address, settings] of Object.entries(kept.peers)) applyPeerSettings(run, address, settings)
+export function applySavedSettings(run: TorrentRun, priorities: TorrentRecord): void {
+  if (priorities.sequential) run.handleEvent({ kind: 'sequential', events: true })
+  for (const [address, settings] of Object.entries(priorities.peers)) applyPeerSettings(run, address, settings)
 }

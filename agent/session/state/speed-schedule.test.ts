@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isScheduled, limitsNow } from './speed-schedule.ts'
+import { isScheduled, activeLimitsAt } from './speed-schedule.ts'
 
 const [SUNDAY, FRIDAY, SATURDAY] = [0, 5, 6]
 const at = (hour: number, minute = 0): number => hour * 60 + minute
 
 test('a schedule can span midnight and the end of the week', () => {
   const night = { fromMinute: at(22), toMinute: at(6, 30), days: [FRIDAY, SATURDAY] }
-  const when: [day: number, minute: number, holds: boolean][] = [
+  const cases: [day: number, minute: number, holds: boolean][] = [
     [FRIDAY, at(21, 59), false],
     [FRIDAY, at(22), true],
     [SATURDAY, at(6, 29), true],
@@ -19,7 +19,7 @@ test('a schedule can span midnight and the end of the week', () => {
     // Thursday night is not scheduled.
     [FRIDAY, at(3), false],
   ]
-  for (const [day, minute, holds] of when)
+  for (const [day, minute, holds] of cases)
     assert.equal(isScheduled(night, day, minute), holds, `${day} ${minute}`)
 })
 
@@ -40,7 +40,7 @@ test('the lower of the normal and the alternative limit applies, by switch and b
   ] as const)
     for (const schedule of [null, always]) {
       const alternative = { down: other, up: other, on: schedule === null, schedule }
-      const active = limitsNow({ down: normal, up: normal, alternative, slowSeeding: null }, new Date())
+      const active = activeLimitsAt({ down: normal, up: normal, alternative, slowSeeding: null }, new Date())
       assert.deepEqual(active, { down: expected, up: expected, alternative: true })
     }
 })

@@ -32,7 +32,7 @@ const lowerLimit = (a: number | null, b: number | null): number | null =>
   a === null || b === null ? (a ?? b) : Math.min(a, b)
 
 /** Returns the active rate limits. The alternative limits can only lower the normal ones. */
-export function limitsNow({ down, up, alternative }: Settings, now: Date): ActiveLimits {
+export function activeLimitsAt({ down, up, alternative }: Settings, now: Date): ActiveLimits {
   const { schedule, on } = alternative
   const minute = now.getHours() * 60 + now.getMinutes()
   if (on || (schedule !== null && isScheduled(schedule, now.getDay(), minute)))

@@ -61,7 +61,7 @@ export type TorrentRecord = {
   /** File priorities by index in the torrent. Files without an entry are `normal`. */
   readonly files: Readonly<Record<number, FilePriority>>
   /** The most recently connected peers, which are tried first at the next start. */
-  readonly met: readonly Candidate[]
+  readonly onHandshake: readonly Candidate[]
   /** Per-peer settings by address. */
   readonly peers: Readonly<Record<string, PeerSettings>>
   /** True if the torrent was created from local files with `publish`. */
@@ -85,7 +85,7 @@ export const RECORD_DEFAULTS = {
   ...{ infoHashV2: null, link: null, tiers: [], trackers: [], webSeeds: [], from: [], names: {} },
   ...{ paused: false, untilMetadata: false, sequential: false, whole: false, origin: null },
   ...{ downLimit: null, upLimit: null, completedAt: null, downloadedBytes: 0, uploadedBytes: 0 },
-  ...{ files: {}, met: [], peers: {}, labels: [] },
+  ...{ files: {}, onHandshake: [], peers: {}, labels: [] },
   completedEvent: 'waiting',
   overwrite: false,
   hasLedger: false,
@@ -107,17 +107,17 @@ const MAX_URLS = 100
 /** Merges the trackers of a duplicate `add` into the existing ones. Returns null if none is new. */
 export function withTrackers(
   { trackers, tiers }: TorrentRecord,
-  named: TorrentRecord['trackers'],
+  userTrackers: TorrentRecord['trackers'],
   others: TorrentRecord['tiers'],
 ): Pick<TorrentRecord, 'trackers' | 'tiers'> | null {
-  const own = new Set(tiers.flat())
-  const newNamed = named
+  const ownUrls = new Set(tiers.flat())
+  const newUserTrackers = userTrackers
     .filter((url) => !trackers.includes(url))
     .slice(0, Math.max(0, MAX_URLS - trackers.length))
-  const newOthers = others.flat().filter((url) => !own.has(url))
-  if (newNamed.length === 0 && newOthers.length === 0) return null
-  const further = newOthers.slice(0, Math.max(0, MAX_URLS - own.size)).map((url) => [url])
-  return { trackers: [...trackers, ...newNamed], tiers: [...tiers, ...further] }
+  const newOthers = others.flat().filter((url) => !ownUrls.has(url))
+  if (newUserTrackers.length === 0 && newOthers.length === 0) return null
+  const addedTiers = newOthers.slice(0, Math.max(0, MAX_URLS - ownUrls.size)).map((url) => [url])
+  return { trackers: [...trackers, ...newUserTrackers], tiers: [...tiers, ...addedTiers] }
 }
 
 /**
@@ -125,12 +125,12 @@ export function withTrackers(
  * first. With `replace`, the link's trackers are dropped if the file has any.
  */
 export function withFileUrls(
-  kept: TorrentRecord,
+  record: TorrentRecord,
   { tiers, webSeeds }: Pick<TorrentRecord, 'tiers' | 'webSeeds'>,
   replace: boolean,
 ): Pick<TorrentRecord, 'tiers' | 'webSeeds'> {
-  const more = replace && tiers.length > 0 ? null : withTrackers({ ...kept, tiers }, [], kept.tiers)
-  return { tiers: more?.tiers ?? tiers, webSeeds: [...new Set([...webSeeds, ...kept.webSeeds])] }
+  const more = replace && tiers.length > 0 ? null : withTrackers({ ...record, tiers }, [], record.tiers)
+  return { tiers: more?.tiers ?? tiers, webSeeds: [...new Set([...webSeeds, ...record.webSeeds])] }
 }
 
 /** `kept.webSeeds` followed by the new ones of `urls`, or null if none is added. */
@@ -157,7 +157,7 @@ export class TorrentRecordStore {
    * Loads all torrents in the order they were added. `broken` is called for each unreadable file, which is
    * left in place.
    */
-  async all(broken: (path: string, why: string) => void): Promise<TorrentRecord[]> {
+  async all(onError: (path: string, reason: string) => void): Promise<TorrentRecord[]> {
     await makePrivateFolder(this.folder)
     const names = (await readdir(this.folder)).filter((name) => NAME.test(name))
     const found: TorrentRecord[] = []
@@ -165,14 +165,14 @@ export class TorrentRecordStore {
       for (let name = names.pop(); name !== undefined; name = names.pop()) {
         const path = join(this.folder, name)
         try {
-          const kept: TorrentRecord = {
+          const record: TorrentRecord = {
             ...RECORD_DEFAULTS,
             ...JSON.parse(String(await readFileIfExists(path))),
           }
-          if (`${kept.infoHash}.json` !== name) throw new Error('the file name does not match the info-hash')
-          found.push(kept)
+          if (`${record.infoHash}.json` !== name) throw new Error('the file name does not match the info-hash')
+          found.push(record)
         } catch (error) {
-          broken(path, (error as Error).message)
+          onError(path, (error as Error).message)
         }
       }
     }
@@ -184,11 +184,11 @@ export class TorrentRecordStore {
    * Saves a torrent's state and resolves once it is on disk. Saves that arrive during a write are coalesced
    * into one. Rejects with an `impossible` error if the write fails.
    */
-  save(kept: TorrentRecord): Promise<void> {
-    const { infoHash } = kept
-    this.next.set(infoHash, kept)
+  save(record: TorrentRecord): Promise<void> {
+    const { infoHash } = record
+    this.next.set(infoHash, record)
     const writing = this.writing.get(infoHash) ?? Promise.resolve()
-    const mine: Promise<void> = writing
+    const write: Promise<void> = writing
       .catch(() => {})
       .then(async () => {
         const last = this.next.get(infoHash)
@@ -196,16 +196,16 @@ export class TorrentRecordStore {
         this.next.delete(infoHash)
         await writeState(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
           // The callers whose changes this write has merged must try again, and not report success.
-          if (this.writing.get(infoHash) !== mine && !this.next.has(infoHash)) this.next.set(infoHash, last)
+          if (this.writing.get(infoHash) !== write && !this.next.has(infoHash)) this.next.set(infoHash, last)
           throw error
         })
       })
-    this.writing.set(infoHash, mine)
+    this.writing.set(infoHash, write)
     const done = (): void => {
-      if (this.writing.get(infoHash) === mine) this.writing.delete(infoHash)
+      if (this.writing.get(infoHash) === write) this.writing.delete(infoHash)
     }
-    mine.then(done, done)
-    return mine
+    write.then(done, done)
+    return write
   }
 
   /** Saves a .torrent file. Rejects with an `impossible` error if the write fails. */

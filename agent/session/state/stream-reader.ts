@@ -18,12 +18,12 @@ let readers = 0
  * Returns a streamable file by its index in the torrent. Throws if the file is skipped and the torrent is
  * incomplete.
  */
-export function mediaOf(run: TorrentRun, contents: Contents, kept: TorrentRecord, file: number): MediaFile {
-  if (kept.files[file] === 'skip' && !run.torrent.seeding)
+export function mediaOf(run: TorrentRun, contents: Contents, record: TorrentRecord, file: number): MediaFile {
+  if (record.files[file] === 'skip' && !run.torrent.seeding)
     throw new CommandError('impossible', 'the file is skipped; change its priority first')
   const { offsetBytes, lengthBytes, path } = contents.files[file]!
   return {
-    name: path.at(-1) ?? kept.name,
+    name: path.at(-1) ?? record.name,
     sizeBytes: lengthBytes,
     read: (from, to, signal) => readBytes(run, offsetBytes + from, offsetBytes + to, signal),
   }
@@ -53,8 +53,8 @@ async function* readBytes(
       const begin = at % pieceLengthBytes
       const stretch = READ_CHUNK_BYTES - (begin % READ_CHUNK_BYTES)
       const length = Math.min(to - at, stretch, pieceBytes(contents, piece) - begin)
-      const here = run.has(piece)
-      const lent = here ? run.lend(piece, begin, length) : null
+      const hasPiece = run.has(piece)
+      const lent = hasPiece ? run.lend(piece, begin, length) : null
       if (lent !== null) {
         // Copy the bytes. A slow client could otherwise pin the shared cache memory indefinitely.
         const bytes = Buffer.from(lent)
@@ -66,8 +66,8 @@ async function* readBytes(
       const next = new Promise<void>((resolve) => {
         wake = resolve
       })
-      if (here) run.load(piece, begin, length)
-      else run.hear({ kind: 'read', reader, first: piece, last })
+      if (hasPiece) run.load(piece, begin, length)
+      else run.handleEvent({ kind: 'read', reader, first: piece, last })
       if (signal.aborted || run.stopped) return
       await next
       if (signal.aborted || run.stopped) return
@@ -75,6 +75,6 @@ async function* readBytes(
   } finally {
     run.readers.delete(changed)
     signal.removeEventListener('abort', changed)
-    if (!run.stopped) run.hear({ kind: 'read', reader, first: 0, last: -1 })
+    if (!run.stopped) run.handleEvent({ kind: 'read', reader, first: 0, last: -1 })
   }
 }

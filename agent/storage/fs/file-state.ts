@@ -4,7 +4,7 @@ import type { BigIntStats } from 'node:fs'
 import { lstat, stat } from 'node:fs/promises'
 
 /** The part of a file's metadata that the resume data stores to detect changes. */
-export type Mark = {
+export type FileStamp = {
   readonly sizeBytes: bigint
   readonly mtimeNs: bigint
   /** Programs cannot set the ctime, so it also reveals an edit that restored the mtime. */
@@ -15,7 +15,7 @@ export type Mark = {
 }
 
 /** A regular file as it is now. For a symbolic link, the fields describe the link's target. */
-export type FileState = Mark & {
+export type FileState = FileStamp & {
   readonly device: bigint
   /** `INODE:BTIME`, with the creation time in nanoseconds, or 0 if the file system has none. */
   readonly id: string
@@ -78,11 +78,11 @@ export async function directoryId(path: string): Promise<string | null> {
 }
 
 /** True if the size and mtime are equal. Both survive a remount, unlike device and inode numbers. */
-export const sameSizeAndTime = (before: Mark | null, now: Mark | null): boolean =>
+export const sameSizeAndTime = (before: FileStamp | null, now: FileStamp | null): boolean =>
   before !== null && now !== null && before.sizeBytes === now.sizeBytes && before.mtimeNs === now.mtimeNs
 
 /** True if the file needs no recheck. A new hard link changes the ctime, but does not count as a change. */
-export const isUnchanged = (before: Mark | null, now: Mark | null): boolean =>
+export const isUnchanged = (before: FileStamp | null, now: FileStamp | null): boolean =>
   sameSizeAndTime(before, now) &&
   before!.inode === now!.inode &&
   (before!.ctimeNs === now!.ctimeNs || (now!.links > 1n && now!.links !== before!.links))

@@ -23,11 +23,11 @@ export class FreeSpaceMonitor {
    * stale.
    */
   freeBytes(): number | null {
-    if (!this.refreshing && performance.now() - this.refreshedAtMs > REFRESH_MS) void this.look()
+    if (!this.refreshing && performance.now() - this.refreshedAtMs > REFRESH_MS) void this.refresh()
     return this.free
   }
 
-  async look(): Promise<void> {
+  async refresh(): Promise<void> {
     this.refreshing = true
     const found = await statfs(this.folder).catch(() => null)
     this.free = found === null ? null : Math.floor((found.bavail * found.bsize) / STEP_BYTES) * STEP_BYTES

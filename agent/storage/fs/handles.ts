@@ -54,7 +54,7 @@ export class Handles {
    * cannot deadlock by each waiting for the files of another.
    */
   async reserve<T>(count: number, work: () => Promise<T>): Promise<T> {
-    while (this.reserved + count > this.limit >> 1) await this.change()
+    while (this.reserved + count > this.limit >> 1) await this.waitForChange()
     this.reserved += count
     try {
       return await work()
@@ -96,7 +96,7 @@ export class Handles {
   private async takeSlot(): Promise<void> {
     while (this.open >= this.limit) {
       const idle = this.entries.values().find(({ users }) => users === 0)
-      await (idle === undefined ? this.change() : this.retire(idle))
+      await (idle === undefined ? this.waitForChange() : this.retire(idle))
     }
     this.open++
   }
@@ -115,7 +115,7 @@ export class Handles {
   }
 
   /** Resolves when a file becomes idle or is closed, or a reservation ends. */
-  private change(): Promise<void> {
+  private waitForChange(): Promise<void> {
     return new Promise((resolve) => this.waiting.push(resolve))
   }
 

@@ -4,7 +4,7 @@ import { type Contents, pieceBytes } from '../../../wire/bittorrent/contents.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 
 /** The part of a requested range that lies within one file. */
-export type Stretch = {
+export type FileRange = {
   /** Index in `Contents.files`. */
   readonly file: number
   /** Offset within the file. */
@@ -21,21 +21,21 @@ export type Stretch = {
 export class Layout {
   readonly contents: Contents
   private readonly files: Int32Array
-  private readonly begins: Float64Array
+  private readonly fileOffsets: Float64Array
 
   constructor(contents: Contents) {
     this.contents = contents
-    const real = contents.files.flatMap((f, i) => (f.padding || f.lengthBytes === 0 ? [] : [i]))
-    this.files = Int32Array.from(real)
-    this.begins = Float64Array.from(real, (i) => contents.files[i]!.offsetBytes)
+    const dataFiles = contents.files.flatMap((f, i) => (f.padding || f.lengthBytes === 0 ? [] : [i]))
+    this.files = Int32Array.from(dataFiles)
+    this.fileOffsets = Float64Array.from(dataFiles, (i) => contents.files[i]!.offsetBytes)
   }
 
   /** Splits a range by file, in order. Bytes that no result covers are zeros. */
-  stretches(offsetBytes: number, lengthBytes: number): Stretch[] {
+  fileRanges(offsetBytes: number, lengthBytes: number): FileRange[] {
     const end = offsetBytes + lengthBytes
-    const found: Stretch[] = []
-    for (let i = Math.max(0, this.lastUpTo(offsetBytes)); i < this.files.length; i++) {
-      const begin = this.begins[i]!
+    const found: FileRange[] = []
+    for (let i = Math.max(0, this.fileIndexAt(offsetBytes)); i < this.files.length; i++) {
+      const begin = this.fileOffsets[i]!
       if (begin >= end) break
       const file = this.files[i]!
       const from = Math.max(begin, offsetBytes)
@@ -54,7 +54,7 @@ export class Layout {
   /** Returns the files that overlap a piece, excluding pad files. */
   filesOf(piece: number): number[] {
     const { pieceLengthBytes } = this.contents
-    return this.stretches(piece * pieceLengthBytes, this.pieceBytes(piece)).map(({ file }) => file)
+    return this.fileRanges(piece * pieceLengthBytes, this.pieceBytes(piece)).map(({ file }) => file)
   }
 
   /** Returns the first and last piece that overlap a file, or null for an empty file or a pad file. */
@@ -92,11 +92,11 @@ export class Layout {
   }
 
   /** Returns the position in `files` of the last file that starts at or before the offset, or -1. */
-  private lastUpTo(offsetBytes: number): number {
-    let [low, high] = [0, this.begins.length]
+  private fileIndexAt(offsetBytes: number): number {
+    let [low, high] = [0, this.fileOffsets.length]
     while (low < high) {
       const middle = (low + high) >>> 1
-      if (this.begins[middle]! <= offsetBytes) low = middle + 1
+      if (this.fileOffsets[middle]! <= offsetBytes) low = middle + 1
       else high = middle
     }
     return low - 1

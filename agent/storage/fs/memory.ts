@@ -47,14 +47,14 @@ export class Memory {
   private lentCount = 0
   /** True if an allocation failed, so that `onRoom` is due when a chunk becomes available. */
   private allocationFailed = false
-  onRoom: () => void = () => {}
+  onMemoryAvailable: () => void = () => {}
 
   /** If `shared` is set, the slab is a `SharedArrayBuffer` that other threads can hash. */
   constructor(bytes: number, shared: boolean) {
     const count = Math.max(4, Math.floor(bytes / CHUNK_BYTES))
     this.chunksCount = count
-    const whole = SLAB_OFFSET_BYTES + count * CHUNK_BYTES
-    const memory = shared ? new SharedArrayBuffer(whole) : new ArrayBuffer(whole)
+    const totalBytes = SLAB_OFFSET_BYTES + count * CHUNK_BYTES
+    const memory = shared ? new SharedArrayBuffer(totalBytes) : new ArrayBuffer(totalBytes)
     this.bytes = Buffer.from(memory, SLAB_OFFSET_BYTES)
     // The free list is a stack with the lowest chunks on top, so pages that are never needed stay untouched.
     this.unused = Int32Array.from({ length: count }, (_, i) => count - 1 - i)
@@ -72,7 +72,7 @@ export class Memory {
    * Allocates a chunk for incoming blocks. Returns its index, or -1 if none is available; `onRoom` is then
    * called later.
    */
-  take(): number {
+  allocate(): number {
     const chunk = this.incomingCount < this.chunksCount * MAX_SHARE ? this.find() : NONE
     if (chunk === NONE) this.allocationFailed = true
     else this.incomingCount++
@@ -80,13 +80,13 @@ export class Memory {
   }
 
   /** Frees a chunk from `take` and discards its contents. */
-  give(chunk: number): void {
+  deallocate(chunk: number): void {
     this.incomingCount--
     this.free(chunk)
   }
 
   /** Moves a chunk from `take` into the read cache, where it stays until it is evicted. */
-  keep(chunk: number, owner: ChunkOwner, key: number): void {
+  moveToCache(chunk: number, owner: ChunkOwner, key: number): void {
     this.incomingCount--
     this.owners[chunk] = owner
     this.keys[chunk] = key
@@ -98,7 +98,7 @@ export class Memory {
    * Allocates a cache chunk for a disk read, already lent once. Returns its index, or -1 if none is
    * available; `onRoom` is then called later.
    */
-  takeToLend(owner: ChunkOwner, key: number): number {
+  allocateForRead(owner: ChunkOwner, key: number): number {
     const chunk = this.lentCount < this.chunksCount * MAX_SHARE ? this.find() : NONE
     if (chunk === NONE) this.allocationFailed = true
     else {
@@ -158,7 +158,7 @@ export class Memory {
   private notifyAvailable(): void {
     if (!this.allocationFailed) return
     this.allocationFailed = false
-    queueMicrotask(this.onRoom)
+    queueMicrotask(this.onMemoryAvailable)
   }
 
   private link(chunk: number): void {

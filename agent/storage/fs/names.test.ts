@@ -8,7 +8,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
 import { Disk } from '../io/disk.ts'
 import { nameRulesAt } from './name-rules.ts'
-import { foldCase, legacyNamesOf, namesOf, POSIX_RULES, spelledPaths } from './names.ts'
+import { foldCase, legacyNamesOf, namesOf, POSIX_RULES, originalPaths } from './names.ts'
 import { BLOCK, newFolder, recordStoreEvents, send, torrent } from '../sim/torrent.ts'
 import { openStore } from '../store.ts'
 
@@ -36,7 +36,7 @@ test('a POSIX file system gets names as the torrent spells them, up to its own l
   ]
   const contents = named('t', ...paths.map((path) => path.split('/')), [`${'x'.repeat(300)}.mkv`])
   const root = newFolder()
-  const found = namesOf(contents, await nameRulesAt(root, spelledPaths(contents)))
+  const found = namesOf(contents, await nameRulesAt(root, originalPaths(contents)))
   assert.deepEqual(
     found.map((path) => path.slice(1).join('/')),
     [...paths, `${'x'.repeat(251)}.mkv`],
@@ -133,13 +133,13 @@ test('keeps the files of a torrent with path traversal inside its directory', as
   const folder = join(top, 'a/b/downloads')
   const contents = named('..', ['..', '..', 'evil'], ['/etc/evil'])
   const disk = new Disk()
-  const heard = recordStoreEvents()
-  const store = await openStore(contents, folder, disk, heard)
+  const events = recordStoreEvents()
+  const store = await openStore(contents, folder, disk, events)
   const bytes = new Random(1).bytes(2 * BLOCK)
   for (const piece of [0, 1]) {
     await send(disk, store, piece, 0, bytes.subarray(piece * BLOCK, (piece + 1) * BLOCK))
     store.verify(piece)
-    assert.equal((await heard.next('verified'))[1], true)
+    assert.equal((await events.next('verified'))[1], true)
   }
   await store.close()
   await disk.close()

@@ -57,16 +57,16 @@ const LEGACY_RULES: NameRules = {
 /**
  * Returns the components of each file's path as the torrent spells them, including the torrent's directory.
  */
-export const spelledPaths = ({ files, folder, name }: Contents): (readonly string[])[] =>
+export const originalPaths = ({ files, folder, name }: Contents): (readonly string[])[] =>
   files.map(({ path }) => (folder ? [name, ...path] : path))
 
 /** Returns the components of each file's path below the download directory, in the torrent's order. */
 export const namesOf = (contents: Contents, rules: NameRules): string[][] =>
-  uniquePaths(spelledPaths(contents), rules, (name) => safeName(name, rules))
+  uniquePaths(originalPaths(contents), rules, (name) => safeName(name, rules))
 
 /** Returns the paths that versions up to 0.4.0 used. */
 export const legacyNamesOf = (contents: Contents): string[][] =>
-  uniquePaths(spelledPaths(contents), LEGACY_RULES, (name) =>
+  uniquePaths(originalPaths(contents), LEGACY_RULES, (name) =>
     safeName(name.replace(LEGACY_UNSAFE, '_'), LEGACY_RULES),
   )
 
@@ -85,10 +85,10 @@ export function safeName(text: string, rules: NameRules): string {
 
 function adaptName(name: string, { windows, fits }: NameRules): string {
   if (!windows) return shorten(name, fits)
-  const plain = name
+  const sanitized = name
     .replace(WINDOWS_FORBIDDEN, '_')
     .replace(/[. ]+$/, (end) => '_'.repeat(Math.min(end.length, 3)))
-  return shorten(WINDOWS_DEVICE.test(plain) ? `_${plain}` : plain, fits)
+  return shorten(WINDOWS_DEVICE.test(sanitized) ? `_${sanitized}` : sanitized, fits)
 }
 
 /** Returns `name (number)`. For a file, the number goes before the extension. */

@@ -10,7 +10,7 @@ export type Native = {
    */
   func(declaration: string): {
     (...numbers: number[]): number
-    async(...given: [...number[], (error: Error | null, result: number) => void]): void
+    async(...args: [...number[], (error: Error | null, result: number) => void]): void
   }
   /** Returns the memory address of `bytes`. It is below 2^53 on all supported platforms. */
   addressOf(bytes: ArrayBufferView): number
@@ -21,9 +21,9 @@ export function openNative(): Native | null {
   if (process.platform !== 'linux') return null
   try {
     const koffi = createRequire(import.meta.url)('koffi')
-    const own = koffi.load(null)
+    const processLibrary = koffi.load(null)
     return {
-      func: (declaration) => own.func(declaration),
+      func: (declaration) => processLibrary.func(declaration),
       addressOf: (bytes) => Number(koffi.address(bytes)),
     }
   } catch {

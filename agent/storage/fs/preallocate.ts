@@ -21,8 +21,8 @@ export type Preallocate = (file: FileHandle, path: string, lengthBytes: number) 
 
 /** Returns the preallocation function, or null if the platform does not support it. */
 export function preallocator(): Preallocate | null {
-  const call = openNative()?.func('int posix_fallocate(int, int64_t, int64_t)')
-  if (call === undefined) return null
+  const fallocate = openNative()?.func('int posix_fallocate(int, int64_t, int64_t)')
+  if (fallocate === undefined) return null
   return async (file, path, lengthBytes) => {
     const [has, disk] = await Promise.all([file.stat(), statfs(dirname(path))])
     const neededBytes = lengthBytes - has.blocks * BLOCK_BYTES
@@ -30,7 +30,7 @@ export function preallocator(): Preallocate | null {
     if (disk.blocks > 0 && neededBytes > disk.bavail * disk.bsize)
       throw new Error(`${path} needs ${neededBytes} more bytes of disk space; free some space to continue, or skip the file`)
     const errno = await new Promise<number>((resolve, reject) =>
-      call.async(file.fd, 0, lengthBytes, (error, result) => (error ? reject(error) : resolve(result))),
+      fallocate.async(file.fd, 0, lengthBytes, (error, result) => (error ? reject(error) : resolve(result))),
     )
     if (errno === 0) return
     const code = getSystemErrorName(-errno)

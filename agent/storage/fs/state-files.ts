@@ -22,13 +22,13 @@ const writing = new Map<string, Promise<void>>()
 /** Replaces a file atomically and resolves once it is durable. Writes to the same path run in call order. */
 export function writeFileAtomic(path: string, bytes: string | Uint8Array): Promise<void> {
   const before = writing.get(path) ?? Promise.resolve()
-  const mine = before.catch(() => {}).then(() => replaceFile(path, bytes))
-  writing.set(path, mine)
+  const write = before.catch(() => {}).then(() => replaceFile(path, bytes))
+  writing.set(path, write)
   const done = (): void => {
-    if (writing.get(path) === mine) writing.delete(path)
+    if (writing.get(path) === write) writing.delete(path)
   }
-  mine.then(done, done)
-  return mine
+  write.then(done, done)
+  return write
 }
 
 /** Returns a file's contents, or null if it does not exist. */

@@ -57,9 +57,9 @@ const idsOf = async (paths: readonly string[]): Promise<string[]> =>
 
 /** Returns the IDs of the existing directories on the resolved path, innermost first. */
 async function ancestorIds(path: string): Promise<string[]> {
-  const real = await realpath(path).catch(() => null)
-  if (real === null) return dirname(path) === path ? [] : await ancestorIds(dirname(path))
-  return await idsOf(withAncestors(real))
+  const resolved = await realpath(path).catch(() => null)
+  if (resolved === null) return dirname(path) === path ? [] : await ancestorIds(dirname(path))
+  return await idsOf(withAncestors(resolved))
 }
 
 const withAncestors = (path: string): string[] =>

@@ -11,12 +11,12 @@ import {
   fileAt,
   hasId,
   isUnchanged,
-  type Mark,
+  type FileStamp,
   sameSizeAndTime,
   stateOf,
 } from '../fs/file-state.ts'
 import type { Handles } from '../fs/handles.ts'
-import { FileChanged } from './errors.ts'
+import { FileChangedError } from './errors.ts'
 import { isWritable, type Ledger } from './ledger.ts'
 import { deletePartsFile, Paths } from './paths.ts'
 import type { Registry } from './registry.ts'
@@ -38,14 +38,14 @@ export type GuardOptions = {
   /** `directoryId` of the ledger's root. */
   readonly rootId: string
   /** The state of each file as the torrent knows it, or null if the file does not exist. */
-  readonly marks: readonly (Mark | null)[]
+  readonly marks: readonly (FileStamp | null)[]
 }
 
 export type Write = {
   /** The piece that the bytes belong to, if any. */
   readonly piece?: number | undefined
   /** If a file has appeared at the path, use a numbered name instead of throwing `FileChanged`. */
-  readonly cannotWait?: boolean
+  readonly renameOnConflict?: boolean
   /** True if an adopted file already holds the bytes. */
   matches(file: FileHandle): Promise<boolean>
   apply(file: FileHandle): Promise<void>
@@ -56,7 +56,7 @@ let lastGuard = 0
 export class FileGuard {
   readonly ledger: Ledger
   /** Only the agent's own writes update a mark, so a change by another program is never mistaken for one. */
-  readonly marks: (Mark | null)[]
+  readonly marks: (FileStamp | null)[]
   /** Called with the old and new path when a file continues under another name. */
   onConflict: (from: string, to: string) => void = () => {}
   private readonly registry: Registry
@@ -80,7 +80,7 @@ export class FileGuard {
   }
 
   /** False if the download directory is gone or is another directory now, as after an unmount. */
-  async isRootThere(): Promise<boolean> {
+  async rootExists(): Promise<boolean> {
     return (await directoryId(this.ledger.root)) === this.rootId
   }
 
@@ -127,7 +127,7 @@ export class FileGuard {
     const to = Math.min(this.marks.length, from + limit)
     const checked = to - from
     this.nextToCheck = checked < limit ? 0 : to
-    if (!(await this.isRootThere())) return { checked, changed: this.ledger.root }
+    if (!(await this.rootExists())) return { checked, changed: this.ledger.root }
     for (let file = from; file < to; file++)
       if (await this.hasChanged(file)) return { checked, changed: this.ledger.pathOf(file) }
     return { checked, changed: null }
@@ -202,12 +202,12 @@ export class FileGuard {
   private async startBurst(file: number, write: Write): Promise<boolean> {
     const { ledger } = this
     const path = ledger.pathOf(file)
-    if (!ledger.placed || ledger.files[file]!.role === 'published') throw new FileChanged(path)
+    if (!ledger.placed || ledger.files[file]!.role === 'published') throw new FileChangedError(path)
     if (this.marks[file] === null) await this.registry.exclusive(path, () => this.create(file, write))
     else {
       const record = ledger.files[file]!
       const [now, isAllowed] = await Promise.all([fileAt(path), this.paths.isInAllowedDirectory(record)])
-      if (!this.isExpected(file, now, isUnchanged)) throw new FileChanged(path)
+      if (!this.isExpected(file, now, isUnchanged)) throw new FileChangedError(path)
       // A hard link to an inherited file is the user's copy of the other torrent's data.
       const isLinked = now!.symlink || (record.inherited === true && now!.links > 1n)
       if (!isWritable(record.role) || isLinked || !isAllowed) {
@@ -248,9 +248,9 @@ export class FileGuard {
   }
 
   /** Creates the file under its reserved name, or under a numbered name if that one has been taken. */
-  private async create(file: number, { cannotWait }: Write): Promise<void> {
+  private async create(file: number, { renameOnConflict }: Write): Promise<void> {
     const { ledger, paths } = this
-    if (!(await this.isRootThere()))
+    if (!(await this.rootExists()))
       throw failure('ENOENT', `the directory ${ledger.root} is missing: is its disk connected?`)
     const record = ledger.files[file]!
     if (await this.tryToCreate(file)) return
@@ -263,8 +263,8 @@ export class FileGuard {
     }
     const before = ledger.pathOf(file)
     // The user may have put the torrent's own file there. An inspection finds out.
-    if (now !== null && !cannotWait && file !== ledger.partsFile) throw new FileChanged(before)
-    ledger.update(file, { ...(await paths.vacant(file, record)), role: 'none' })
+    if (now !== null && !renameOnConflict && file !== ledger.partsFile) throw new FileChangedError(before)
+    ledger.update(file, { ...(await paths.freePath(file, record)), role: 'none' })
     await ledger.flush()
     this.onConflict(before, ledger.pathOf(file))
     if (!(await this.tryToCreate(file)))
@@ -299,7 +299,7 @@ export class FileGuard {
   private async continueOnCopy(file: number, source: FileState): Promise<void> {
     const { ledger, paths } = this
     const before = ledger.pathOf(file)
-    const target = await paths.vacant(file, ledger.files[file]!)
+    const target = await paths.freePath(file, ledger.files[file]!)
     await paths.createDirectories(target)
     const ranges = [{ from: 0, to: Number(source.sizeBytes) }]
     await copyFile(ledger, file, target, { role: 'created', ranges, signal: this.stopping.signal })
@@ -312,17 +312,17 @@ export class FileGuard {
     const [path, mark] = [this.ledger.pathOf(file), this.marks[file]!]
     // Whatever is at the path of a file that the torrent has not created yet is not the torrent's data.
     if (mark === null) throw failure('ENOENT', `${path} does not exist yet`)
-    const isOurs = (): boolean => this.isBusy(file) || this.marks[file] !== mark
+    const isOwnChange = (): boolean => this.isBusy(file) || this.marks[file] !== mark
     return await openChecked(
       path,
       constants.O_RDONLY | NONBLOCK,
-      (now) => isOurs() || this.isExpected(file, now, sameSizeAndTime),
+      (now) => isOwnChange() || this.isExpected(file, now, sameSizeAndTime),
     )
   }
 
   private async openToWrite(file: number): Promise<FileHandle> {
     const path = this.ledger.pathOf(file)
-    if (!(await this.paths.isInAllowedDirectory(this.ledger.files[file]!))) throw new FileChanged(path)
+    if (!(await this.paths.isInAllowedDirectory(this.ledger.files[file]!))) throw new FileChangedError(path)
     return await openChecked(path, WRITE_FLAGS, (now) => this.isRecorded(file, now))
   }
 }
@@ -334,11 +334,11 @@ export async function openChecked(
   accept: (now: FileState) => boolean,
 ): Promise<FileHandle> {
   const handle = await open(path, flags).catch((error: NodeJS.ErrnoException) => {
-    throw ['ENOENT', 'ENOTDIR', 'EISDIR', 'ELOOP'].includes(error.code!) ? new FileChanged(path) : error
+    throw ['ENOENT', 'ENOTDIR', 'EISDIR', 'ELOOP'].includes(error.code!) ? new FileChangedError(path) : error
   })
   try {
     const stats = await handle.stat({ bigint: true })
-    if (!stats.isFile() || !accept(stateOf(stats))) throw new FileChanged(path)
+    if (!stats.isFile() || !accept(stateOf(stats))) throw new FileChangedError(path)
     return handle
   } catch (error) {
     await handle.close()

@@ -9,7 +9,7 @@ import { appendFile, open, readFile, rm } from 'node:fs/promises'
 import { isAbsolute, join, sep } from 'node:path'
 import * as v from 'valibot'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
-import type { Mark } from '../fs/file-state.ts'
+import type { FileStamp } from '../fs/file-state.ts'
 import { replaceFile } from '../fs/atomic-write.ts'
 
 /**
@@ -99,9 +99,9 @@ export class Ledger {
   /** Files that this process is writing right now. Not stored. */
   readonly writing = new Set<number>()
   /** The state of writable files after this process last wrote or inspected them. Not stored. */
-  readonly written = new Map<number, Mark>()
+  readonly written = new Map<number, FileStamp>()
   /** Files that another torrent has handed over, until the next inspection is recorded. Not stored. */
-  readonly inherited = new Map<number, Mark>()
+  readonly inherited = new Map<number, FileStamp>()
   /** Torrents with the same data that have written to the same files in this process. Not stored. */
   readonly coWriters = new Set<Ledger>()
   /** The verified pieces since the torrent was last opened, high bit first. Not stored. */

@@ -57,7 +57,7 @@ export class Paths {
   /**
    * Returns `wanted` if it is free. Otherwise it numbers the file name, or the directory that is in the way.
    */
-  async vacant(file: number, wanted: Location): Promise<Location> {
+  async freePath(file: number, wanted: Location): Promise<Location> {
     const { root } = wanted
     if (this.own === null) {
       this.own = new Reservations()
@@ -122,13 +122,13 @@ export class Paths {
   }
 
   private async isAllowed(directory: string, root: string): Promise<boolean> {
-    const real = await realpath(directory).catch(() => null)
-    if (real === null) return false
-    const known = this.allowed.get(real)
+    const resolved = await realpath(directory).catch(() => null)
+    if (resolved === null) return false
+    const known = this.allowed.get(resolved)
     if (known !== undefined) return known
-    if ((await directoryId(real)) === null) return false
-    const allowed = (await this.registry.boundary.zoneOf(real, root)) === 'allowed'
-    this.allowed.set(real, allowed)
+    if ((await directoryId(resolved)) === null) return false
+    const allowed = (await this.registry.boundary.zoneOf(resolved, root)) === 'allowed'
+    this.allowed.set(resolved, allowed)
     return allowed
   }
 }

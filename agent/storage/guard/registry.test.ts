@@ -20,11 +20,11 @@ async function openAll(t: TestContext, torrents: readonly Contents[]) {
   mkdirSync(root)
   const opened = []
   for (const [i, contents] of torrents.entries()) {
-    const [ledger, heard] = [new Ledger(contents, null), recordStoreEvents()]
+    const [ledger, events] = [new Ledger(contents, null), recordStoreEvents()]
     disk.registry.ledgers.add(ledger)
-    const store = await openStore(contents, root, disk, heard, { ledger, stateFile: join(top, `state-${i}`) })
+    const store = await openStore(contents, root, disk, events, { ledger, stateFile: join(top, `state-${i}`) })
     t.after(() => store.close())
-    opened.push({ store, heard, ledger })
+    opened.push({ store, events, ledger })
   }
   t.after(() => disk.close())
   return { disk, opened }
@@ -38,7 +38,7 @@ test('unverified blocks of one torrent do not replace a piece that the other has
   for (const begin of [0, BLOCK])
     await send(disk, first.store, 0, begin, bytes.subarray(begin, begin + BLOCK))
   first.store.verify(0)
-  await first.heard.next('proven')
+  await first.events.next('proven')
   await send(disk, second.store, 0, 0, Buffer.alloc(BLOCK, 1))
   await second.store.save()
   assert.equal(second.ledger.pathOf(0), first.ledger.pathOf(0))

@@ -10,7 +10,7 @@ import { Boundary } from './boundary.ts'
 import { isWritable, type Ledger, type Location } from './ledger.ts'
 
 /** A torrent that uses a file, and the index of the file in that torrent. */
-export type User = { readonly ledger: Ledger; readonly file: number; readonly symlink: boolean }
+export type FileUser = { readonly ledger: Ledger; readonly file: number; readonly symlink: boolean }
 
 export class Registry {
   readonly boundary: Boundary
@@ -26,14 +26,14 @@ export class Registry {
    * Returns, for each of the given files of `ledger`, the other torrents that would lose it if its path were
    * deleted. A torrent that has its own hard link to the file is not among them.
    */
-  async usersOf(ledger: Ledger, files: ReadonlyMap<number, FileState>): Promise<Map<number, User[]>> {
-    const users = new Map<number, User[]>()
+  async usersOf(ledger: Ledger, files: ReadonlyMap<number, FileState>): Promise<Map<number, FileUser[]>> {
+    const users = new Map<number, FileUser[]>()
     if (files.size === 0) return users
     // Only files of a matching length are read from disk, which keeps this cheap for a large library.
     const lengths = new Set<number | undefined>()
     for (const [file, { sizeBytes }] of files)
       lengths.add(Number(sizeBytes)).add(ledger.contents.files[file]?.lengthBytes)
-    const candidates: Omit<User, 'symlink'>[] = []
+    const candidates: Omit<FileUser, 'symlink'>[] = []
     for (const other of this.ledgers)
       if (other !== ledger && other.files.length > 0)
         for (const [file, { lengthBytes, padding }] of other.contents.files.entries())
@@ -41,10 +41,10 @@ export class Registry {
             candidates.push({ ledger: other, file })
     const paths = candidates.map((one) => one.ledger.pathOf(one.file))
     const byInode = Map.groupBy(files, ([, { inode }]) => inode)
-    for (const [i, theirs] of (await filesAt(paths)).entries())
-      for (const [file, ours] of (theirs && byInode.get(theirs.inode)) ?? []) {
-        if (!sameInode(ours, theirs!) || !(await sameEntry(ledger.pathOf(file), paths[i]!, ours))) continue
-        users.set(file, [...(users.get(file) ?? []), { ...candidates[i]!, symlink: theirs!.symlink }])
+    for (const [i, otherFile] of (await filesAt(paths)).entries())
+      for (const [file, ownFile] of (otherFile && byInode.get(otherFile.inode)) ?? []) {
+        if (!sameInode(ownFile, otherFile!) || !(await sameEntry(ledger.pathOf(file), paths[i]!, ownFile))) continue
+        users.set(file, [...(users.get(file) ?? []), { ...candidates[i]!, symlink: otherFile!.symlink }])
       }
     return users
   }

@@ -4,7 +4,7 @@
 import { constants } from 'node:fs'
 import { type FileHandle, link, open, realpath, rename, rm, unlink } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { type FileState, failure, fileAt, hasId, type Mark, sameInode, stateOf } from '../fs/file-state.ts'
+import { type FileState, failure, fileAt, hasId, type FileStamp, sameInode, stateOf } from '../fs/file-state.ts'
 import { syncFolder } from '../fs/atomic-write.ts'
 import { fullPath, type Ledger, type Location, type Role } from './ledger.ts'
 
@@ -117,7 +117,7 @@ function arrive(ledger: Ledger, file: number, { root, path }: Location): void {
   ledger.update(file, { root, path, transfer: undefined })
 }
 
-const stampOf = (mark: Mark | null): string => `${mark?.sizeBytes}:${mark?.mtimeNs}`
+const stampOf = (mark: FileStamp | null): string => `${mark?.sizeBytes}:${mark?.mtimeNs}`
 
 /** The name has the agent's own prefix, and does not grow with the name of the file. */
 const temporaryPath = (ledger: Ledger, file: number, target: Location): string =>
@@ -141,7 +141,7 @@ async function writeCopy(
   from: string,
   to: string,
   options: CopyOptions,
-): Promise<{ before: Mark; id: string }> {
+): Promise<{ before: FileStamp; id: string }> {
   await using source = await open(from, constants.O_RDONLY | (constants.O_NONBLOCK ?? 0))
   const before = stateOf(await source.stat({ bigint: true }))
   await rm(to, { force: true })

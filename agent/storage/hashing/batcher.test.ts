@@ -29,7 +29,7 @@ test('returns correct hashes for batches of one to nine pieces and for mixed len
     Array.from({ length: 9 - (i % 9) }, () => random.bytes(length)),
   )
   pieces.splice(5, 0, random.bytes(77))
-  const sums = await Promise.all(
+  const hashes = await Promise.all(
     pieces.map((piece) => {
       const cut = Math.floor(piece.length / 128) * 64
       return batcher.sum([piece.subarray(0, cut), piece.subarray(cut)])
@@ -37,7 +37,7 @@ test('returns correct hashes for batches of one to nine pieces and for mixed len
   )
   for (const [i, piece] of pieces.entries())
     assert.equal(
-      Buffer.from(sums[i]!).toString('hex'),
+      Buffer.from(hashes[i]!).toString('hex'),
       createHash('sha1').update(piece).digest('hex'),
       `${piece.length} bytes`,
     )
@@ -46,7 +46,7 @@ test('returns correct hashes for batches of one to nine pieces and for mixed len
 test('flushes a batch as soon as it reaches its memory limit', async (t) => {
   const batcher = await activeBatcher(t)
   t.mock.timers.enable({ apis: ['setTimeout'] })
-  batcher.bytesMost = 2500
-  const sums = Promise.all([1, 2].map((byte) => batcher.sum([Buffer.alloc(1000, byte)])))
-  assert.notEqual(await Promise.race([sums, new Promise(setImmediate)]), undefined)
+  batcher.maxBytes = 2500
+  const hashes = Promise.all([1, 2].map((byte) => batcher.sum([Buffer.alloc(1000, byte)])))
+  assert.notEqual(await Promise.race([hashes, new Promise(setImmediate)]), undefined)
 })

@@ -14,14 +14,14 @@ const FAST_MS = 400
 
 type Batch = {
   readonly pieces: Parts[]
-  readonly answers: ((sum: Uint8Array) => void)[]
+  readonly callbacks: ((sum: Uint8Array) => void)[]
   /** True if a piece was added since the last timer tick. */
   grown: boolean
 }
 
 export class HashBatcher {
   /** Maximum size of a batch in bytes. A batch of two pieces is always allowed. */
-  bytesMost = Number.POSITIVE_INFINITY
+  maxBytes = Number.POSITIVE_INFINITY
   /** Pending batches by piece length. */
   private readonly batches = new Map<number, Batch>()
   private timer: NodeJS.Timeout | null = null
@@ -33,11 +33,11 @@ export class HashBatcher {
   sum(parts: Parts): Promise<Uint8Array> {
     return new Promise((resolve) => {
       const lengthBytes = lengthOf(parts)
-      const batch = this.batches.get(lengthBytes) ?? { pieces: [], answers: [], grown: false }
+      const batch = this.batches.get(lengthBytes) ?? { pieces: [], callbacks: [], grown: false }
       this.batches.set(lengthBytes, batch)
       batch.grown = this.timer !== null
-      batch.answers.push(resolve)
-      const fit = this.isFast(lengthBytes) ? Math.max(2, Math.floor(this.bytesMost / lengthBytes)) : 1
+      batch.callbacks.push(resolve)
+      const fit = this.isFast(lengthBytes) ? Math.max(2, Math.floor(this.maxBytes / lengthBytes)) : 1
       if (batch.pieces.push(parts) >= Math.min(lanesCount(), fit)) void this.hash(lengthBytes, batch)
       else this.timer ??= setTimeout(this.flushIdle, BATCH_WAIT_MS)
     })
@@ -63,10 +63,10 @@ export class HashBatcher {
     this.timer = this.batches.size === 0 ? null : setTimeout(this.flushIdle, BATCH_WAIT_MS)
   }
 
-  private async hash(lengthBytes: number, { pieces, answers }: Batch): Promise<void> {
+  private async hash(lengthBytes: number, { pieces, callbacks }: Batch): Promise<void> {
     this.batches.delete(lengthBytes)
     // The queue of asynchronous native calls is limited. If it is full, hash synchronously.
-    const sums = await hashManyAsync('sha1', pieces).catch(() => hashMany('sha1', pieces))
-    for (const [i, sum] of sums.entries()) answers[i]!(sum)
+    const hashes = await hashManyAsync('sha1', pieces).catch(() => hashMany('sha1', pieces))
+    for (const [i, sum] of hashes.entries()) callbacks[i]!(sum)
   }
 }

@@ -35,25 +35,25 @@ test('hashes adjacent pieces, holes, padding, a truncated file and a short last 
     tree: pieces.map(root),
     both: pieces.map((piece) => Buffer.concat([sha('sha1', piece), root(piece)])),
   }
-  for (const sums of ['sha1', 'tree', 'both'] as const)
+  for (const kind of ['sha1', 'merkle', 'both'] as const)
     assert.deepEqual(
-      Buffer.from(hashRun({ parts: [whole], pieceLengthBytes: PIECE_BYTES, sums })),
-      Buffer.concat(expected[sums]),
-      sums,
+      Buffer.from(hashRun({ parts: [whole], pieceLengthBytes: PIECE_BYTES, kind })),
+      Buffer.concat(expected[kind]),
+      kind,
     )
 
   // The second piece is half data and half padding. Only SHA-1 includes the padding.
   const half = { file, offsetBytes: 2 * PIECE_BYTES, lengthBytes: PIECE_BYTES / 2 }
   const padding = { file: null, offsetBytes: 0, lengthBytes: PIECE_BYTES / 2 }
   const first = { ...whole, lengthBytes: PIECE_BYTES }
-  const padded = hashRun({ parts: [first, half, padding], pieceLengthBytes: PIECE_BYTES, sums: 'both' })
+  const padded = hashRun({ parts: [first, half, padding], pieceLengthBytes: PIECE_BYTES, kind: 'both' })
   const data = pieces[2]!.subarray(0, PIECE_BYTES / 2)
   const second = [sha('sha1', Buffer.concat([data, Buffer.alloc(PIECE_BYTES / 2)]))]
   second.push(Buffer.from(merkleRoot(leavesOf(data, sha), 2, sha)))
   assert.deepEqual(Buffer.from(padded), Buffer.concat([expected.both[0]!, ...second]))
 
   const short = { file, offsetBytes: bytes.length - 5, lengthBytes: PIECE_BYTES }
-  const cut = hashRun({ parts: [short, first], pieceLengthBytes: PIECE_BYTES, sums: 'both' })
+  const cut = hashRun({ parts: [short, first], pieceLengthBytes: PIECE_BYTES, kind: 'both' })
   const none = Buffer.alloc(HASH_BYTES.both)
   assert.deepEqual(Buffer.from(cut), Buffer.concat([none, expected.both[0]!]))
 })

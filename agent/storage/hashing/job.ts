@@ -15,7 +15,7 @@ export type HashJob = {
    * The hashes to compute. For Merkle roots, each piece must contain data of one file, followed only by
    * padding.
    */
-  readonly sums: HashKind
+  readonly kind: HashKind
 }
 
 export type Part = {
@@ -29,7 +29,7 @@ export type Part = {
  * Hash algorithm: SHA-1 (BEP 3), the Merkle root over the piece's own blocks (BEP 52), or both with SHA-1
  * first.
  */
-export type HashKind = 'sha1' | 'tree' | 'both'
+export type HashKind = 'sha1' | 'merkle' | 'both'
 
 /** Hash length per piece, in bytes. */
 export const HASH_BYTES: Readonly<Record<HashKind, number>> = { sha1: 20, tree: 32, both: 52 }
@@ -49,31 +49,31 @@ const batchBuffer = Buffer.allocUnsafeSlow(MAX_BATCH_BYTES)
 /** Cached hash of the most recent all-zero piece. Most pieces of a new sparse file are all zeros. */
 let zeroPiece = { lengthBytes: -1, hash: zeros }
 
-export function hashRun({ parts, pieceLengthBytes, sums }: HashJob): Hashes {
+export function hashRun({ parts, pieceLengthBytes, kind }: HashJob): Hashes {
   const lengthBytes = parts.reduce((sum, part) => sum + part.lengthBytes, 0)
-  const hashBytes = HASH_BYTES[sums]
+  const hashBytes = HASH_BYTES[kind]
   const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * hashBytes)
   const reader = new Reader(parts)
-  const maxBatchSize = sums === 'tree' ? 1 : Math.min(lanesCount(), MAX_BATCH_BYTES / pieceLengthBytes)
+  const maxBatchSize = kind === 'merkle' ? 1 : Math.min(lanesCount(), MAX_BATCH_BYTES / pieceLengthBytes)
   const into = (piece: number): Uint8Array => hashes.subarray(piece * hashBytes, (piece + 1) * hashBytes)
   for (let piece = 0; piece * pieceLengthBytes < lengthBytes; ) {
     const leftBytes = lengthBytes - piece * pieceLengthBytes
     const count = Math.floor(Math.min(maxBatchSize, leftBytes / pieceLengthBytes))
     if (count > 1) {
       const outputs = Array.from({ length: count }, () => into(piece++))
-      hashBatch(reader, pieceLengthBytes, sums, outputs)
-    } else hashPiece(reader, Math.min(pieceLengthBytes, leftBytes), sums, into(piece++))
+      hashBatch(reader, pieceLengthBytes, kind, outputs)
+    } else hashPiece(reader, Math.min(pieceLengthBytes, leftBytes), kind, into(piece++))
   }
   return hashes
 }
 
 /** Batched version of `hashPiece`. Hashes one piece for each entry of `into`. */
-function hashBatch(reader: Reader, lengthBytes: number, sums: HashKind, into: readonly Uint8Array[]): void {
+function hashBatch(reader: Reader, lengthBytes: number, kind: HashKind, into: readonly Uint8Array[]): void {
   const found: { readonly bytes: Buffer; readonly into: Uint8Array }[] = []
   for (const i of into.keys()) {
     const bytes = batchBuffer.subarray(i * lengthBytes, (i + 1) * lengthBytes)
     if (!reader.fill(bytes)) continue
-    if (sums === 'both') setRoot(hashLeaves(bytes.subarray(0, reader.filledBytes)), into[i]!)
+    if (kind === 'both') setRoot(hashLeaves(bytes.subarray(0, reader.filledBytes)), into[i]!)
     if (isAllZeros(bytes)) into[i]!.set(hashOfZeros(lengthBytes))
     else found.push({ bytes, into: into[i]! })
   }
@@ -101,21 +101,21 @@ function setRoot(leaves: Uint8Array, into: Uint8Array): void {
  * Hashes the next piece into `into`. If the piece cannot be read completely, `into` is unchanged, but the
  * reader still advances past it.
  */
-function hashPiece(reader: Reader, lengthBytes: number, sums: HashKind, into: Uint8Array): void {
+function hashPiece(reader: Reader, lengthBytes: number, kind: HashKind, into: Uint8Array): void {
   let hash: Hash | null = null
   let whole = true
   const leaves: Uint8Array[] = []
   for (let done = 0; done < lengthBytes; done += READ_BYTES) {
     const bytes = buffer.subarray(0, Math.min(READ_BYTES, lengthBytes - done))
     whole = reader.fill(bytes) && whole
-    if (sums !== 'sha1') leaves.push(hashLeaves(bytes.subarray(0, reader.filledBytes)))
-    if (sums === 'tree' || (hash === null && isAllZeros(bytes))) continue
+    if (kind !== 'sha1') leaves.push(hashLeaves(bytes.subarray(0, reader.filledBytes)))
+    if (kind === 'merkle' || (hash === null && isAllZeros(bytes))) continue
     hash ??= zerosHashed(done)
     hash.update(bytes)
   }
   if (!whole) return
-  if (sums !== 'tree') into.set(hash?.digest() ?? hashOfZeros(lengthBytes))
-  if (sums === 'sha1') return
+  if (kind !== 'merkle') into.set(hash?.digest() ?? hashOfZeros(lengthBytes))
+  if (kind === 'sha1') return
   setRoot(Buffer.concat(leaves), into)
 }
 

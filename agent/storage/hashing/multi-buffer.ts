@@ -14,12 +14,12 @@ import { type Native, openNative } from '../fs/native.ts'
 const MAX_LANES = 8
 /** The optimal and the smallest worthwhile number of lanes, by CPU flag. The first supported flag applies. */
 const WIDTHS = [
-  { flag: 'sha_ni', best: 2, least: 2 },
-  { flag: 'avx2', best: 8, least: 3 },
+  { flag: 'sha_ni', best: 2, min: 2 },
+  { flag: 'avx2', best: 8, min: 3 },
 ] as const
 const BLOCK_BYTES = 64
 /** Space for the bytes after the last full block, plus the padding. */
-const END_BYTES = 2 * BLOCK_BYTES
+const FINAL_BLOCKS_BYTES = 2 * BLOCK_BYTES
 /** Initial hash values (FIPS 180-4, sections 5.3.1 and 5.3.3). */
 const INITIAL_STATE = {
   sha1: [0x67452301, 0xefcdab89, 0x98badcfe, 0x10325476, 0xc3d2e1f0],
@@ -37,11 +37,11 @@ export type Parts = readonly Uint8Array[]
 type Lanes = {
   readonly width: (typeof WIDTHS)[number]
   addressOf(bytes: ArrayBufferView): number
-  readonly calls: Readonly<Record<Algorithm, ReturnType<Native['func']>>>
+  readonly functions: Readonly<Record<Algorithm, ReturnType<Native['func']>>>
 }
 /** Below this size per lane, switching to another thread costs more than it saves. */
 const MIN_ASYNC_BYTES = 128 * 1024
-const LIST_WORDS = 4
+const DESCRIPTOR_WORDS = 4
 
 let lanes: Lanes | null | undefined
 
@@ -67,8 +67,8 @@ function openLanes(): Lanes | null {
     const width = WIDTHS.find(({ flag }) => processor.includes(` ${flag}`))
     const native = openNative()
     if (width === undefined || native === null) return null
-    const call = (name: Algorithm) => native.func(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
-    return { width, addressOf: native.addressOf, calls: { sha1: call('sha1'), sha256: call('sha256') } }
+    const bind = (name: Algorithm) => native.func(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
+    return { width, addressOf: native.addressOf, functions: { sha1: bind('sha1'), sha256: bind('sha256') } }
   } catch {
     return null
   }
@@ -76,7 +76,7 @@ function openLanes(): Lanes | null {
 
 /** Hashes up to eight inputs of equal length with the fastest available method. */
 export function hashMany(name: Algorithm, runs: readonly Parts[]): Uint8Array[] {
-  if (lanesCount() > 1 && runs.length >= lanes!.width.least) return hashMultiBuffer(name, runs)
+  if (lanesCount() > 1 && runs.length >= lanes!.width.min) return hashMultiBuffer(name, runs)
   return runs.map((parts) => parts.reduce((digest, part) => digest.update(part), createHash(name)).digest())
 }
 
@@ -85,11 +85,11 @@ export function hashMany(name: Algorithm, runs: readonly Parts[]): Uint8Array[] 
  * promise resolves.
  */
 export async function hashManyAsync(name: Algorithm, runs: readonly Parts[]): Promise<Uint8Array[]> {
-  if (lanesCount() === 1 || runs.length < lanes!.width.least) return hashMany(name, runs)
+  if (lanesCount() === 1 || runs.length < lanes!.width.min) return hashMany(name, runs)
   const hasher = (idle.pop() ?? new MultiBufferHash()).begin(name, runs)
   for (let bytes = hasher.next(); bytes > 0; bytes = hasher.next())
     if (bytes < MIN_ASYNC_BYTES) hasher.run()
-    else await hasher.runAside()
+    else await hasher.runAsync()
   return hasher.end()
 }
 
@@ -111,14 +111,14 @@ class MultiBufferHash {
   /**
    * `SHA1_MB_CTX` or `SHA256_MB_CTX`: the first state word of all eight lanes, then the second, and so on.
    */
-  private readonly words = new Uint32Array(allocateOffHeap())
+  private readonly state = new Uint32Array(allocateOffHeap())
   /** One `HASH_DESC` per lane: the input address and the number of blocks. */
-  private readonly lists = new Uint32Array(allocateOffHeap())
+  private readonly descriptors = new Uint32Array(allocateOffHeap())
   /** The final, padded blocks of each lane. */
-  private readonly ends = new Uint8Array(allocateOffHeap())
-  private readonly wordsAt = lanes!.addressOf(this.words)
-  private readonly listsAt = lanes!.addressOf(this.lists)
-  private readonly endsAt = lanes!.addressOf(this.ends)
+  private readonly finalBlocks = new Uint8Array(allocateOffHeap())
+  private readonly stateAddress = lanes!.addressOf(this.state)
+  private readonly descriptorsAddress = lanes!.addressOf(this.descriptors)
+  private readonly finalBlocksAddress = lanes!.addressOf(this.finalBlocks)
   private name: Algorithm = 'sha1'
   private readers: Reader[] = []
   private lengthBytes = 0
@@ -127,8 +127,8 @@ class MultiBufferHash {
 
   begin(name: Algorithm, runs: readonly Parts[]): this {
     for (const [i, word] of INITIAL_STATE[name].entries())
-      this.words.fill(word, i * MAX_LANES, (i + 1) * MAX_LANES)
-    this.lists.fill(0, 0, MAX_LANES * LIST_WORDS)
+      this.state.fill(word, i * MAX_LANES, (i + 1) * MAX_LANES)
+    this.descriptors.fill(0, 0, MAX_LANES * DESCRIPTOR_WORDS)
     this.name = name
     this.readers = runs.map((parts) => new Reader(parts))
     this.lengthBytes = lengthOf(runs[0]!)
@@ -145,18 +145,18 @@ class MultiBufferHash {
     let bytes = this.leftBytes
     if (bytes === 0) return 0
     for (const reader of readers) bytes = Math.min(bytes, reader.next())
-    for (let i = 0; i < readers.length; i++) this.list(i, readers[i]!.take(bytes), bytes / BLOCK_BYTES)
+    for (let i = 0; i < readers.length; i++) this.setDescriptor(i, readers[i]!.take(bytes), bytes / BLOCK_BYTES)
     this.leftBytes -= bytes
     return bytes
   }
 
   run(): void {
-    lanes!.calls[this.name](this.wordsAt, this.listsAt, this.laneGroups)
+    lanes!.functions[this.name](this.stateAddress, this.descriptorsAddress, this.laneGroups)
   }
 
-  runAside(): Promise<void> {
+  runAsync(): Promise<void> {
     return new Promise((done, failed) =>
-      lanes!.calls[this.name].async(this.wordsAt, this.listsAt, this.laneGroups, (error) =>
+      lanes!.functions[this.name].async(this.stateAddress, this.descriptorsAddress, this.laneGroups, (error) =>
         error ? failed(error) : done(),
       ),
     )
@@ -165,8 +165,8 @@ class MultiBufferHash {
   /** Returns the hashes and puts this object back in the pool. The caller must not use it afterwards. */
   end(): Uint8Array[] {
     for (const [i, { parts }] of this.readers.entries()) {
-      const end = this.ends.subarray(i * END_BYTES, (i + 1) * END_BYTES)
-      this.list(i, this.endsAt + i * END_BYTES, writeFinalBlocks(end, parts, this.lengthBytes))
+      const end = this.finalBlocks.subarray(i * FINAL_BLOCKS_BYTES, (i + 1) * FINAL_BLOCKS_BYTES)
+      this.setDescriptor(i, this.finalBlocksAddress + i * FINAL_BLOCKS_BYTES, writeFinalBlocks(end, parts, this.lengthBytes))
     }
     this.run()
     idle.push(this)
@@ -177,15 +177,15 @@ class MultiBufferHash {
     return this.readers.length > MAX_LANES / 2 ? 2 : 1
   }
 
-  private list(lane: number, address: number, blocks: number): void {
-    this.lists[lane * LIST_WORDS] = address
-    this.lists[lane * LIST_WORDS + 1] = address / 2 ** 32
-    this.lists[lane * LIST_WORDS + 2] = blocks
+  private setDescriptor(lane: number, address: number, blocks: number): void {
+    this.descriptors[lane * DESCRIPTOR_WORDS] = address
+    this.descriptors[lane * DESCRIPTOR_WORDS + 1] = address / 2 ** 32
+    this.descriptors[lane * DESCRIPTOR_WORDS + 2] = blocks
   }
 
   private digestAt(lane: number): Uint8Array {
     const digest = Buffer.alloc(INITIAL_STATE[this.name].length * 4)
-    for (let i = 0; i < digest.length / 4; i++) digest.writeUInt32BE(this.words[i * MAX_LANES + lane]!, i * 4)
+    for (let i = 0; i < digest.length / 4; i++) digest.writeUInt32BE(this.state[i * MAX_LANES + lane]!, i * 4)
     return digest
   }
 }
@@ -194,15 +194,15 @@ class MultiBufferHash {
 export function hashLeaves(bytes: Uint8Array): Uint8Array {
   if (lanesCount() === 1) return leavesOf(bytes, hashOne)
   const leaves = new Uint8Array(Math.ceil(bytes.length / LEAF_BYTES) * NODE_BYTES)
-  const whole = Math.floor(bytes.length / LEAF_BYTES)
-  for (let leaf = 0; leaf < whole; ) {
+  const fullLeaves = Math.floor(bytes.length / LEAF_BYTES)
+  for (let leaf = 0; leaf < fullLeaves; ) {
     const runs: Parts[] = []
-    for (let i = leaf; i < whole && runs.length < MAX_LANES; i++)
+    for (let i = leaf; i < fullLeaves && runs.length < MAX_LANES; i++)
       runs.push([bytes.subarray(i * LEAF_BYTES, (i + 1) * LEAF_BYTES)])
     for (const digest of hashMany('sha256', runs)) leaves.set(digest, leaf++ * NODE_BYTES)
   }
-  const rest = bytes.subarray(whole * LEAF_BYTES)
-  if (rest.length > 0) leaves.set(hashOne('sha256', rest), whole * NODE_BYTES)
+  const rest = bytes.subarray(fullLeaves * LEAF_BYTES)
+  if (rest.length > 0) leaves.set(hashOne('sha256', rest), fullLeaves * NODE_BYTES)
   return leaves
 }
 

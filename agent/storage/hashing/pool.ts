@@ -12,41 +12,41 @@ const IDLE_MS = 3000
 
 type Thread = {
   readonly worker: Worker
-  answer: ((hashes: Hashes | Error) => void) | null
+  onResult: ((hashes: Hashes | Error) => void) | null
   idle: NodeJS.Timeout | null
 }
-type QueuedJob = { readonly job: HashJob; readonly answer: (hashes: Hashes | Error) => void }
+type QueuedJob = { readonly job: HashJob; readonly onResult: (hashes: Hashes | Error) => void }
 
 const closedError = (): Error => new Error('the hash pool is closed')
 
 export class HashPool {
   /** Maximum number of concurrent jobs. */
-  readonly threadsMost: number
+  readonly maxThreads: number
   private readonly threads = new Set<Thread>()
   private readonly waiting: QueuedJob[] = []
   private closed = false
 
-  constructor(threadsMost = Math.min(MAX_THREADS, availableParallelism())) {
-    this.threadsMost = threadsMost
+  constructor(maxThreads = Math.min(MAX_THREADS, availableParallelism())) {
+    this.maxThreads = maxThreads
   }
 
   /** Runs a job. Its files must stay open until the promise settles. Rejects if the pool is closed. */
   hash(job: HashJob): Promise<Hashes> {
     if (this.closed) return Promise.reject(closedError())
     return new Promise((resolve, reject) => {
-      const answer = (hashes: Hashes | Error): void => {
+      const onResult = (hashes: Hashes | Error): void => {
         if (hashes instanceof Error) reject(hashes)
         else resolve(hashes)
       }
-      this.waiting.push({ job, answer })
-      this.next([...this.threads].find((thread) => thread.answer === null) ?? this.spawnThread())
+      this.waiting.push({ job, onResult })
+      this.next([...this.threads].find((thread) => thread.onResult === null) ?? this.spawnThread())
     })
   }
 
   /** Lets running jobs finish and rejects the queued ones. */
   async close(): Promise<void> {
     this.closed = true
-    for (const { answer } of this.waiting.splice(0)) answer(closedError())
+    for (const { onResult } of this.waiting.splice(0)) onResult(closedError())
     await Promise.all([...this.threads].map((thread) => this.end(thread)))
   }
 
@@ -62,21 +62,21 @@ export class HashPool {
   }
 
   private spawnThread(): Thread | undefined {
-    if (this.threads.size >= this.threadsMost) return undefined
+    if (this.threads.size >= this.maxThreads) return undefined
     const worker = new Worker(new URL('./thread.ts', import.meta.url))
-    const thread: Thread = { worker, answer: null, idle: null }
+    const thread: Thread = { worker, onResult: null, idle: null }
     this.threads.add(thread)
     worker.unref()
     worker.on('message', (hashes: Hashes) => {
-      const answer = thread.answer
-      thread.answer = null
-      answer?.(hashes)
+      const onResult = thread.onResult
+      thread.onResult = null
+      onResult?.(hashes)
       this.next(thread)
     })
     const ended = (error: Error): void => {
       this.threads.delete(thread)
-      thread.answer?.(error)
-      thread.answer = null
+      thread.onResult?.(error)
+      thread.onResult = null
       if (this.waiting.length > 0 && this.threads.size === 0) this.next(this.spawnThread())
     }
     worker.on('error', ended)
@@ -85,7 +85,7 @@ export class HashPool {
   }
 
   private next(thread: Thread | undefined): void {
-    if (thread === undefined || thread.answer !== null || !this.threads.has(thread)) return
+    if (thread === undefined || thread.onResult !== null || !this.threads.has(thread)) return
     if (thread.idle !== null) clearTimeout(thread.idle)
     thread.idle = null
     const one = this.waiting.shift()
@@ -94,7 +94,7 @@ export class HashPool {
       thread.idle = setTimeout(() => void this.end(thread), IDLE_MS).unref()
       return
     }
-    thread.answer = one.answer
+    thread.onResult = one.onResult
     thread.worker.ref()
     thread.worker.postMessage(one.job)
   }

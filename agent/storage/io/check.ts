@@ -19,24 +19,24 @@ export type HashPiecesOptions = {
   readonly pool: HashPool
   /** Piece indexes in ascending order. */
   readonly pieces: ArrayLike<number>
-  readonly sums: HashKind
+  readonly hashes: HashKind
   readonly signal: AbortSignal
   /** Called once per piece, in any order. The hash is null if the piece could not be read completely. */
-  hashed(piece: number, sum: Uint8Array | null): void
+  hashed(piece: number, hash: Uint8Array | null): void
 }
 
-export type CheckOptions = Omit<HashPiecesOptions, 'sums' | 'hashed'> & {
-  readonly judge: PieceVerifier
+export type CheckOptions = Omit<HashPiecesOptions, 'hashes' | 'hashed'> & {
+  readonly verifier: PieceVerifier
   /** Called once per piece, in any order, with whether its hash matches. */
-  checked(piece: number, right: boolean): void
+  checked(piece: number, matches: boolean): void
 }
 
 /** Hashes pieces and compares them with their expected hashes. */
-export const check = ({ judge, checked, ...options }: CheckOptions): Promise<void> =>
+export const check = ({ verifier, checked, ...options }: CheckOptions): Promise<void> =>
   hashPieces({
     ...options,
-    sums: judge.sums,
-    hashed: (piece, sum) => checked(piece, judge.right(piece, sum)),
+    hashes: verifier.hashes,
+    hashed: (piece, hash) => checked(piece, verifier.matches(piece, hash)),
   })
 
 /** Resolves when all pieces are hashed, or shortly after `signal` aborts, leaving the rest unhashed. */
@@ -49,7 +49,7 @@ export async function hashPieces(options: HashPiecesOptions): Promise<void> {
     }
   }
   // Keep one more job in flight than there are threads, so that no thread idles.
-  await Promise.all(Array.from({ length: options.pool.threadsMost + 1 }, worker))
+  await Promise.all(Array.from({ length: options.pool.maxThreads + 1 }, worker))
 }
 
 type Run = { readonly first: number; readonly count: number }
@@ -62,7 +62,7 @@ function* runsOf({ files, pieces }: HashPiecesOptions): Generator<Run> {
     const first = pieces[i]!
     let count = 1
     while (count < maxCount && pieces[i + count] === first + count) count++
-    const filesCount = files.layout.stretches(first * pieceLengthBytes, count * pieceLengthBytes).length
+    const filesCount = files.layout.fileRanges(first * pieceLengthBytes, count * pieceLengthBytes).length
     if (filesCount > MAX_RUN_FILES) count = 1
     yield { first, count }
     i += count
@@ -70,12 +70,12 @@ function* runsOf({ files, pieces }: HashPiecesOptions): Generator<Run> {
 }
 
 async function hashRun(options: HashPiecesOptions, first: number, count: number): Promise<void> {
-  const { files, pool, sums, signal } = options
+  const { files, pool, hashes: sums, signal } = options
   const { pieceLengthBytes, lengthBytes } = files.layout.contents
   const begin = first * pieceLengthBytes
   const length = Math.min(lengthBytes - begin, count * pieceLengthBytes)
   const hashes = await files
-    .open(begin, length, (parts) => pool.hash({ parts, pieceLengthBytes, sums }))
+    .open(begin, length, (parts) => pool.hash({ parts, pieceLengthBytes, kind: sums }))
     .catch(() => null)
   if (hashes === null && count > 1) {
     // A file is missing or cannot be opened. Retry piece by piece, since other files may be readable.
@@ -84,7 +84,7 @@ async function hashRun(options: HashPiecesOptions, first: number, count: number)
   }
   const hashBytes = HASH_BYTES[sums]
   for (let i = 0; i < count; i++) {
-    const sum = hashes?.subarray(i * hashBytes, (i + 1) * hashBytes)
-    options.hashed(first + i, sum?.some((byte) => byte !== 0) ? sum : null)
+    const hash = hashes?.subarray(i * hashBytes, (i + 1) * hashBytes)
+    options.hashed(first + i, hash?.some((byte) => byte !== 0) ? hash : null)
   }
 }

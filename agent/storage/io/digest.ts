@@ -17,29 +17,29 @@ export type Digest = {
    * Verifies a piece that is entirely in memory, given as whole chunks. This is faster than `update`, so
    * callers should not hash the piece beforehand. Null if no faster method is available.
    */
-  readonly rightAtOnce: ((parts: Parts) => Promise<boolean>) | null
+  readonly verifyInMemory: ((parts: Parts) => Promise<boolean>) | null
   /** True if the hash matches. Call it after the last `update`. */
-  right(): boolean | Promise<boolean>
+  matches(): boolean | Promise<boolean>
 }
 
 /** Verifies the pieces of one torrent. */
 export type PieceVerifier = {
-  readonly sums: HashKind
+  readonly hashes: HashKind
   /** False if the piece's expected hash is not known yet, as in a v2 torrent from a magnet link. */
-  knows(piece: number): boolean
-  knowsAll(): boolean
+  hasHash(piece: number): boolean
+  hasAllHashes(): boolean
   /** Returns an incremental digest for the piece. Bytes must be supplied in order. */
   digest(piece: number): Digest
   /**
    * True if the hash, as computed by a hashing thread for the algorithm `sums`, matches the piece. False for
    * null.
    */
-  right(piece: number, sum: Uint8Array | null): boolean
+  matches(piece: number, actual: Uint8Array | null): boolean
   /**
    * Returns a 20-byte block hash for comparing blocks: SHA-1 for v1 torrents, otherwise the truncated SHA-256
    * leaf hash.
    */
-  blockSum(block: Uint8Array): Uint8Array
+  blockHash(block: Uint8Array): Uint8Array
 }
 
 /**
@@ -53,31 +53,31 @@ export function createPieceVerifier(
 ): PieceVerifier {
   const { pieceHashes } = contents
   const name = contents.infoHashV2 === null ? 'sha1' : 'sha256'
-  const blockSum = (block: Uint8Array): Uint8Array => hash(name, block, 'buffer').subarray(0, SHA1_BYTES)
+  const blockHash = (block: Uint8Array): Uint8Array => hash(name, block, 'buffer').subarray(0, SHA1_BYTES)
   if (pieceHashes !== null) {
     const expected = (piece: number): Uint8Array =>
       pieceHashes.subarray(piece * SHA1_BYTES, (piece + 1) * SHA1_BYTES)
     return {
-      sums: 'sha1',
-      blockSum,
-      knows: () => true,
-      knowsAll: () => true,
+      hashes: 'sha1',
+      blockHash,
+      hasHash: () => true,
+      hasAllHashes: () => true,
       digest: (piece) => sha1Digest(expected(piece), batcher),
-      right: (piece, sum) => sum !== null && Buffer.compare(sum, expected(piece)) === 0,
+      matches: (piece, actual) => actual !== null && Buffer.compare(actual, expected(piece)) === 0,
     }
   }
   if (roots === null) throw new Error('a v2 torrent needs its piece layers')
   return {
-    sums: 'tree',
-    blockSum,
-    knows: (piece) => roots.of(piece) !== null,
-    knowsAll: () => roots.complete,
-    digest: (piece) => merkleDigest(() => roots.of(piece) ?? roots.known(piece)),
-    right(piece, sum) {
-      const expected = roots.of(piece)
-      if (sum === null || expected === null) return false
+    hashes: 'merkle',
+    blockHash,
+    hasHash: (piece) => roots.get(piece) !== null,
+    hasAllHashes: () => roots.complete,
+    digest: (piece) => merkleDigest(() => roots.get(piece) ?? roots.waitFor(piece)),
+    matches(piece, actual) {
+      const expected = roots.get(piece)
+      if (actual === null || expected === null) return false
       const width = widthOf(Math.ceil(pieceBytes(contents, piece) / LEAF_BYTES))
-      const root = merkleRoot(sum, expected.width / width, hashBytes, heightOf(width))
+      const root = merkleRoot(actual, expected.width / width, hashBytes, heightOf(width))
       return Buffer.compare(root, expected.root) === 0
     },
   }
@@ -87,7 +87,7 @@ export function createPieceVerifier(
  * The expected Merkle root of a piece and its number of leaves (`width`). Null if the root will never be
  * known.
  */
-type Expected = ReturnType<PieceRoots['of']>
+type Expected = ReturnType<PieceRoots['get']>
 
 const hashBytes = (name: string, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
 
@@ -96,8 +96,8 @@ function sha1Digest(expected: Uint8Array, batcher: HashBatcher): Digest {
   let hash: Hash | null = null
   return {
     update: (bytes) => void (hash ??= createHash('sha1')).update(bytes),
-    right: () => hash?.digest().equals(expected) ?? false,
-    rightAtOnce:
+    matches: () => hash?.digest().equals(expected) ?? false,
+    verifyInMemory:
       lanesCount() > 1 ? async (parts) => Buffer.compare(await batcher.sum(parts), expected) === 0 : null,
   }
 }
@@ -109,11 +109,11 @@ export function merkleDigest(expected: () => Expected | Promise<Expected>): Dige
   let partialLeaf: Hash | null = null
   let partialLeafBytes = 0
   return {
-    rightAtOnce: null,
+    verifyInMemory: null,
     update(bytes) {
-      const whole = partialLeafBytes > 0 ? 0 : bytes.length - (bytes.length % LEAF_BYTES)
-      if (whole > 0) leaves.push(hashLeaves(bytes.subarray(0, whole)))
-      for (let at = whole; at < bytes.length; ) {
+      const fullLeafBytes = partialLeafBytes > 0 ? 0 : bytes.length - (bytes.length % LEAF_BYTES)
+      if (fullLeafBytes > 0) leaves.push(hashLeaves(bytes.subarray(0, fullLeafBytes)))
+      for (let at = fullLeafBytes; at < bytes.length; ) {
         const part = bytes.subarray(at, at + LEAF_BYTES - partialLeafBytes)
         at += part.length
         partialLeaf = (partialLeaf ?? createHash('sha256')).update(part)
@@ -123,11 +123,11 @@ export function merkleDigest(expected: () => Expected | Promise<Expected>): Dige
         partialLeaf = null
       }
     },
-    async right() {
+    async matches() {
       if (partialLeaf !== null) leaves.push(partialLeaf.digest())
-      const is = await expected()
+      const expectedHash = await expected()
       return (
-        is !== null && Buffer.from(is.root).equals(merkleRoot(Buffer.concat(leaves), is.width, hashBytes))
+        expectedHash !== null && Buffer.from(expectedHash.root).equals(merkleRoot(Buffer.concat(leaves), expectedHash.width, hashBytes))
       )
     },
   }

@@ -13,7 +13,7 @@ import type { Preallocate } from '../fs/preallocate.ts'
 export type DiskOptions = {
   /** Total memory for incoming blocks and the read cache, across all torrents. */
   readonly memoryBytes?: number
-  readonly openFilesMost?: number
+  readonly maxOpenFiles?: number
   /** Rehash every completed file from disk, even if only the agent wrote to it. */
   readonly recheckAll?: boolean
   /** Allocates a file's full size before the first write. Without it, files are sparse. */
@@ -39,33 +39,33 @@ export type MemoryConsumer = {
   /** Piece length, which determines the memory that a partial piece needs. */
   readonly pieceLengthBytes: number
   /** Sets the maximum number of pieces that the torrent may download at once. */
-  buffers(pieces: number): void
-  room(): void
+  setMaxPartialPieces(pieces: number): void
+  onMemoryAvailable(): void
 }
 
 export class Disk {
   readonly slab: Memory
   readonly handles: Handles
   readonly registry: Registry
-  readonly hashing = new HashPool()
-  readonly company = new HashBatcher()
+  readonly hashPool = new HashPool()
+  readonly hashBatcher = new HashBatcher()
   readonly recheckAll: boolean
   readonly preallocate: Preallocate | null
   /** Called when memory becomes available after `place` returned -1. */
-  onRoom: () => void = () => {}
+  onMemoryAvailable: () => void = () => {}
   private readonly consumers = new Set<MemoryConsumer>()
   /** The consumers that are still downloading. */
   private readonly downloading = new Set<MemoryConsumer>()
 
-  constructor({ memoryBytes, openFilesMost, recheckAll, preallocate, boundary }: DiskOptions = {}) {
+  constructor({ memoryBytes, maxOpenFiles, recheckAll, preallocate, boundary }: DiskOptions = {}) {
     this.registry = new Registry(boundary)
     this.recheckAll = recheckAll ?? false
     this.preallocate = preallocate ?? null
     this.slab = new Memory(memoryBytes ?? DEFAULT_MEMORY_BYTES, false)
-    this.handles = new Handles(openFilesMost ?? DEFAULT_MAX_OPEN_FILES)
-    this.slab.onRoom = () => {
-      for (const consumer of this.consumers) consumer.room()
-      this.onRoom()
+    this.handles = new Handles(maxOpenFiles ?? DEFAULT_MAX_OPEN_FILES)
+    this.slab.onMemoryAvailable = () => {
+      for (const consumer of this.consumers) consumer.onMemoryAvailable()
+      this.onMemoryAvailable()
     }
   }
 
@@ -84,7 +84,7 @@ export class Disk {
    * Registers a store and whether it is downloading. Downloading stores share the memory equally and are
    * notified whenever their share changes.
    */
-  share(consumer: MemoryConsumer, isDownloading: boolean): void {
+  register(consumer: MemoryConsumer, isDownloading: boolean): void {
     this.consumers.add(consumer)
     if (isDownloading === this.downloading.has(consumer)) return
     if (isDownloading) this.downloading.add(consumer)
@@ -92,22 +92,22 @@ export class Disk {
     this.rebalance()
   }
 
-  leave(consumer: MemoryConsumer): void {
+  unregister(consumer: MemoryConsumer): void {
     this.consumers.delete(consumer)
     if (this.downloading.delete(consumer)) this.rebalance()
   }
 
   private rebalance(): void {
     const chunks = Math.floor((this.slab.chunksCount * INCOMING_SHARE) / this.downloading.size)
-    this.company.bytesMost = (chunks * CHUNK_BYTES) / 2
+    this.hashBatcher.maxBytes = (chunks * CHUNK_BYTES) / 2
     for (const consumer of this.downloading) {
       const needs = Math.min(LARGE_PIECE_CHUNKS, Math.ceil(consumer.pieceLengthBytes / CHUNK_BYTES))
-      consumer.buffers(Math.max(MIN_PARTIAL_PIECES, Math.floor(chunks / needs)))
+      consumer.setMaxPartialPieces(Math.max(MIN_PARTIAL_PIECES, Math.floor(chunks / needs)))
     }
   }
 
   async close(): Promise<void> {
-    await this.hashing.close()
+    await this.hashPool.close()
     await this.handles.close()
   }
 }

@@ -6,8 +6,8 @@ import type { FileHandle } from 'node:fs/promises'
 import { failure } from '../fs/file-state.ts'
 import type { Handles } from '../fs/handles.ts'
 import type { Part } from '../hashing/job.ts'
-import type { Layout, Stretch } from '../fs/layout.ts'
-import { FileChanged } from '../guard/errors.ts'
+import type { Layout, FileRange } from '../fs/layout.ts'
+import { FileChangedError } from '../guard/errors.ts'
 import type { FileGuard } from '../guard/guard.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
 
@@ -17,7 +17,7 @@ export class Folder {
   readonly layout: Layout
   readonly guard: FileGuard
   /** Skipped files whose bytes are in the parts file. */
-  readonly aside: Set<number>
+  readonly skipped: Set<number>
   /** Files that were written since the caller last cleared this set. */
   readonly dirty = new Set<number>()
   private readonly resources: FolderResources
@@ -27,11 +27,11 @@ export class Folder {
   private writeBarrier: Promise<void> | null = null
   private onWritesDrained: () => void = () => {}
 
-  constructor(layout: Layout, resources: FolderResources, guard: FileGuard, aside: Iterable<number> = []) {
+  constructor(layout: Layout, resources: FolderResources, guard: FileGuard, skipped: Iterable<number> = []) {
     this.layout = layout
     this.resources = resources
     this.guard = guard
-    this.aside = new Set(aside)
+    this.skipped = new Set(skipped)
   }
 
   /**
@@ -43,9 +43,9 @@ export class Folder {
     const piece = Math.floor(offsetBytes / this.layout.contents.pieceLengthBytes)
     this.writes++
     try {
-      for (const stretch of this.layout.stretches(offsetBytes, lengthOf(views))) {
-        const { file, at } = this.locate(stretch)
-        await this.writeFile(file, at, cut(views, stretch), piece)
+      for (const range of this.layout.fileRanges(offsetBytes, lengthOf(views))) {
+        const { file, at } = this.locate(range)
+        await this.writeFile(file, at, cut(views, range), piece)
       }
     } finally {
       if (--this.writes === 0) this.onWritesDrained()
@@ -57,7 +57,7 @@ export class Folder {
     await this.guard.write(file, {
       piece,
       // An inspection does not look at the path of a file that is aside.
-      cannotWait: this.aside.has(file),
+      renameOnConflict: this.skipped.has(file),
       matches: async (handle) => {
         const existing = Buffer.allocUnsafe(lengthOf(views))
         const { bytesRead } = await handle.read(existing, 0, existing.length, at)
@@ -82,13 +82,13 @@ export class Folder {
 
   /** Throws `FileChanged`, ENODATA if a file is too short, or the file system's error. */
   async read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
-    const stretches = this.layout.stretches(offsetBytes, lengthOf(views))
+    const ranges = this.layout.fileRanges(offsetBytes, lengthOf(views))
     let covered = 0
-    for (const { lengthBytes } of stretches) covered += lengthBytes
+    for (const { lengthBytes } of ranges) covered += lengthBytes
     if (covered < lengthOf(views)) for (const view of views) view.fill(0)
-    for (const stretch of stretches) {
-      const { file, at } = this.locate(stretch)
-      await this.readFile(file, at, cut(views, stretch))
+    for (const range of ranges) {
+      const { file, at } = this.locate(range)
+      await this.readFile(file, at, cut(views, range))
     }
   }
 
@@ -97,7 +97,7 @@ export class Folder {
     try {
       await this.guard.read(file, (handle) => transfer(handle, 'readv', views, at))
     } catch (error) {
-      throw (await this.guard.hasChanged(file)) ? new FileChanged(this.guard.ledger.pathOf(file)) : error
+      throw (await this.guard.hasChanged(file)) ? new FileChangedError(this.guard.ledger.pathOf(file)) : error
     }
   }
 
@@ -111,21 +111,21 @@ export class Folder {
     work: (parts: readonly Part[]) => Promise<T>,
   ): Promise<T> {
     const { handles } = this.resources
-    const stretches = this.layout.stretches(offsetBytes, lengthBytes)
-    const bySize = stretches.toSorted((a, b) => b.lengthBytes - a.lengthBytes)
-    const sources = new Map<Stretch, Pick<Part, 'file' | 'offsetBytes'>>()
-    for (const stretch of bySize.splice(handles.groupLimit)) {
-      const { file, at } = this.locate(stretch)
-      const bytes = new Uint8Array(stretch.lengthBytes)
+    const ranges = this.layout.fileRanges(offsetBytes, lengthBytes)
+    const bySize = ranges.toSorted((a, b) => b.lengthBytes - a.lengthBytes)
+    const sources = new Map<FileRange, Pick<Part, 'file' | 'offsetBytes'>>()
+    for (const range of bySize.splice(handles.groupLimit)) {
+      const { file, at } = this.locate(range)
+      const bytes = new Uint8Array(range.lengthBytes)
       await this.readFile(file, at, [bytes])
-      sources.set(stretch, { file: bytes, offsetBytes: 0 })
+      sources.set(range, { file: bytes, offsetBytes: 0 })
     }
     const openFrom = (index: number): Promise<T> => {
-      const stretch = bySize[index]
-      if (stretch === undefined) return work(partsOf(stretches, sources, lengthBytes))
-      const { file, at } = this.locate(stretch)
+      const range = bySize[index]
+      if (range === undefined) return work(partsOf(ranges, sources, lengthBytes))
+      const { file, at } = this.locate(range)
       return this.guard.read(file, ({ fd }) => {
-        sources.set(stretch, { file: fd, offsetBytes: at })
+        sources.set(range, { file: fd, offsetBytes: at })
         return openFrom(index + 1)
       })
     }
@@ -137,41 +137,41 @@ export class Folder {
    * again gets its bytes from the parts file, for the pieces that `keeps` selects. Returns the files that
    * came back.
    */
-  async skip(skipped: ReadonlySet<number>, keeps: (piece: number) => boolean): Promise<readonly number[]> {
-    const back: number[] = []
-    await this.quietly(async () => {
+  async skip(skipped: ReadonlySet<number>, keepsPiece: (piece: number) => boolean): Promise<readonly number[]> {
+    const restored: number[] = []
+    await this.withWritesPaused(async () => {
       await this.guard.settle()
       for (const [file, { lengthBytes, padding }] of this.layout.contents.files.entries()) {
-        if (padding || lengthBytes === 0 || skipped.has(file) === this.aside.has(file)) continue
+        if (padding || lengthBytes === 0 || skipped.has(file) === this.skipped.has(file)) continue
         if (!skipped.has(file)) {
-          await this.restoreFromParts(file, keeps)
-          back.push(file)
-        } else if ((this.guard.marks[file]?.sizeBytes ?? 0n) === 0n) this.aside.add(file)
+          await this.restoreFromParts(file, keepsPiece)
+          restored.push(file)
+        } else if ((this.guard.marks[file]?.sizeBytes ?? 0n) === 0n) this.skipped.add(file)
       }
     })
-    return back
+    return restored
   }
 
-  private async restoreFromParts(file: number, keeps: (piece: number) => boolean): Promise<void> {
+  private async restoreFromParts(file: number, keepsPiece: (piece: number) => boolean): Promise<void> {
     const { pieceLengthBytes } = this.layout.contents
     const { first, last } = this.layout.piecesOf(file)!
     const { partsFile } = this.guard.ledger
     for (let piece = first; piece <= last && this.guard.marks[partsFile] !== null; piece++) {
-      if (!keeps(piece)) continue
-      const all = this.layout.stretches(piece * pieceLengthBytes, this.layout.pieceBytes(piece))
-      const stretch = all.find((one) => one.file === file)!
-      const buffer = Buffer.allocUnsafe(stretch.lengthBytes)
+      if (!keepsPiece(piece)) continue
+      const all = this.layout.fileRanges(piece * pieceLengthBytes, this.layout.pieceBytes(piece))
+      const range = all.find((one) => one.file === file)!
+      const buffer = Buffer.allocUnsafe(range.lengthBytes)
       // The end of a partial piece may not have been written yet.
       const { bytesRead } = await this.guard.read(partsFile, (parts) =>
-        parts.read(buffer, 0, buffer.length, this.locate(stretch).at),
+        parts.read(buffer, 0, buffer.length, this.locate(range).at),
       )
-      await this.writeFile(file, stretch.offsetBytes, [buffer.subarray(0, bytesRead)])
+      await this.writeFile(file, range.offsetBytes, [buffer.subarray(0, bytesRead)])
     }
-    this.aside.delete(file)
+    this.skipped.delete(file)
   }
 
   /** Runs `work` while nothing is written. Reads continue. */
-  async quietly<T>(work: () => Promise<T>): Promise<T> {
+  async withWritesPaused<T>(work: () => Promise<T>): Promise<T> {
     while (this.writeBarrier !== null) await this.writeBarrier
     const { promise, resolve } = Promise.withResolvers<void>()
     this.writeBarrier = promise
@@ -192,7 +192,7 @@ export class Folder {
     try {
       await this.guard.read(file, (handle) => handle.datasync())
     } catch (error) {
-      if (!(error instanceof FileChanged)) throw error
+      if (!(error instanceof FileChangedError)) throw error
     }
   }
 
@@ -201,8 +201,8 @@ export class Folder {
   }
 
   /** Returns the file that stores a stretch, which may be the parts file, and the offset in it. */
-  private locate({ file, offsetBytes }: Stretch): { file: number; at: number } {
-    if (!this.aside.has(file)) return { file, at: offsetBytes }
+  private locate({ file, offsetBytes }: FileRange): { file: number; at: number } {
+    if (!this.skipped.has(file)) return { file, at: offsetBytes }
     return {
       file: this.guard.ledger.partsFile,
       at: this.layout.contents.files[file]!.offsetBytes + offsetBytes,
@@ -214,8 +214,8 @@ const lengthOf = (views: readonly Uint8Array[]): number => views.reduce((sum, vi
 
 /** Lists the parts of a range in order, with zeros for the gaps between its stretches. */
 function partsOf(
-  stretches: readonly Stretch[],
-  sources: ReadonlyMap<Stretch, Pick<Part, 'file' | 'offsetBytes'>>,
+  ranges: readonly FileRange[],
+  sources: ReadonlyMap<FileRange, Pick<Part, 'file' | 'offsetBytes'>>,
   lengthBytes: number,
 ): Part[] {
   const parts: Part[] = []
@@ -223,10 +223,10 @@ function partsOf(
   const zerosUpTo = (offset: number): void => {
     if (offset > end) parts.push({ file: null, offsetBytes: 0, lengthBytes: offset - end })
   }
-  for (const stretch of stretches) {
-    zerosUpTo(stretch.fromBytes)
-    parts.push({ ...sources.get(stretch)!, lengthBytes: stretch.lengthBytes })
-    end = stretch.fromBytes + stretch.lengthBytes
+  for (const range of ranges) {
+    zerosUpTo(range.fromBytes)
+    parts.push({ ...sources.get(range)!, lengthBytes: range.lengthBytes })
+    end = range.fromBytes + range.lengthBytes
   }
   zerosUpTo(lengthBytes)
   return parts
@@ -235,14 +235,14 @@ function partsOf(
 /** Reads or writes all of `views`, repeating the call after a short transfer. */
 async function transfer(
   file: FileHandle,
-  call: 'readv' | 'writev',
+  method: 'readv' | 'writev',
   views: readonly Uint8Array[],
   offsetBytes: number,
 ): Promise<void> {
   const lengthBytes = lengthOf(views)
   for (let done = 0; done < lengthBytes; ) {
     const rest = done === 0 ? views : cut(views, { fromBytes: done, lengthBytes: lengthBytes - done })
-    const result = await (call === 'readv'
+    const result = await (method === 'readv'
       ? file.readv(rest, offsetBytes + done)
       : file.writev(rest, offsetBytes + done))
     const moved = 'bytesRead' in result ? result.bytesRead : result.bytesWritten
@@ -254,7 +254,7 @@ async function transfer(
 /** Returns the views that cover a range of the concatenation of `views`. */
 function cut(
   views: readonly Uint8Array[],
-  { fromBytes, lengthBytes }: Pick<Stretch, 'fromBytes' | 'lengthBytes'>,
+  { fromBytes, lengthBytes }: Pick<FileRange, 'fromBytes' | 'lengthBytes'>,
 ): Uint8Array[] {
   const found: Uint8Array[] = []
   let begin = 0

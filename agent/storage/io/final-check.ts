@@ -13,130 +13,130 @@ const RETRY_MS = 1000
 export type ReadBackOptions = Omit<CheckOptions, 'pieces' | 'checked'> & {
   has(piece: number): boolean
   /** True if this process has already hashed the piece. */
-  hashed(piece: number): boolean
+  wasHashed(piece: number): boolean
   /** Also read back the pieces that this process has already hashed. */
   readonly all: boolean
   /** Called for a piece that fails its hash check when it is read back. */
-  wrong(piece: number): void
+  onHashFailure(piece: number): void
   /** Another program has changed or removed the file at `path`. The file stays unproven. */
-  changed(path: string): void
+  onFileChanged(path: string): void
   /** Called when no files are left to read back. */
-  over(): void
+  onDone(): void
 }
 
 export class ReadBackCheck {
   /** Complete files that have not been read back yet. */
-  readonly unproven: Set<number>
+  readonly unverified: Set<number>
   /** Progress of the current read-back, from 0 to 1. */
-  share = 0
-  private readonly of: ReadBackOptions
+  progress = 0
+  private readonly options: ReadBackOptions
   /** Number of missing pieces per file. Computed on first use. */
   private missing: Int32Array | null = null
   /** The files in the current read-back that have stayed complete since it started. */
   private reading = new Set<number>()
   private running: Promise<void> | null = null
 
-  constructor(of: ReadBackOptions, unproven: ReadonlySet<number>) {
-    this.of = of
-    this.unproven = new Set(unproven)
-    if (this.unproven.size > 0) this.start()
+  constructor(options: ReadBackOptions, unverified: ReadonlySet<number>) {
+    this.options = options
+    this.unverified = new Set(unverified)
+    if (this.unverified.size > 0) this.start()
   }
 
   /** Records a newly written piece, and schedules the check of any file that it completes. */
-  written(piece: number): void {
-    const missing = this.count()
-    for (const file of this.of.files.layout.filesOf(piece))
-      if (--missing[file]! === 0 && !this.of.files.aside.has(file)) {
-        this.unproven.add(file)
+  onPieceWritten(piece: number): void {
+    const missing = this.missingCounts()
+    for (const file of this.options.files.layout.filesOf(piece))
+      if (--missing[file]! === 0 && !this.options.files.skipped.has(file)) {
+        this.unverified.add(file)
         this.start()
       }
   }
 
   /** Schedules the check of files that are no longer skipped, if they are already complete. */
-  back(files: readonly number[]): void {
-    for (const file of files) if (this.count()[file] === 0) this.unproven.add(file)
-    if (this.unproven.size > 0) this.start()
+  onFilesUnskipped(files: readonly number[]): void {
+    for (const file of files) if (this.missingCounts()[file] === 0) this.unverified.add(file)
+    if (this.unverified.size > 0) this.start()
   }
 
   /** Records that a previously verified piece is missing again. */
-  lost(piece: number): void {
-    const missing = this.count()
-    for (const file of this.of.files.layout.filesOf(piece)) {
+  onPieceLost(piece: number): void {
+    const missing = this.missingCounts()
+    for (const file of this.options.files.layout.filesOf(piece)) {
       missing[file]!++
-      this.unproven.delete(file)
+      this.unverified.delete(file)
       this.reading.delete(file)
     }
   }
 
   /** Resolves when the running check ends, which happens shortly after the signal aborts. */
-  async rest(): Promise<void> {
+  async whenIdle(): Promise<void> {
     await this.running
   }
 
   /** Returns the number of missing pieces per file. */
-  private count(): Int32Array {
+  private missingCounts(): Int32Array {
     if (this.missing !== null) return this.missing
-    const { layout } = this.of.files
+    const { layout } = this.options.files
     this.missing = new Int32Array(layout.contents.files.length)
     for (const file of this.missing.keys()) {
       const pieces = layout.piecesOf(file)
       if (pieces === null) continue
       for (let piece = pieces.first; piece <= pieces.last; piece++)
-        if (!this.of.has(piece)) this.missing[file]!++
+        if (!this.options.has(piece)) this.missing[file]!++
     }
     return this.missing
   }
 
   private start(): void {
-    this.running ??= this.prove().finally(() => {
+    this.running ??= this.checkFiles().finally(() => {
       this.running = null
-      if (!this.of.signal.aborted) this.of.over()
+      if (!this.options.signal.aborted) this.options.onDone()
     })
   }
 
-  private async prove(): Promise<void> {
-    const { signal, files, wrong } = this.of
-    while (this.unproven.size > 0) {
+  private async checkFiles(): Promise<void> {
+    const { signal, files, onHashFailure } = this.options
+    while (this.unverified.size > 0) {
       // Yield first, so that small files completed by the same piece are checked together.
       await turn()
-      this.reading = new Set(this.unproven)
+      this.reading = new Set(this.unverified)
       const completeFiles = [...this.reading].sort((a, b) => a - b)
       let changed = await this.firstChanged(completeFiles, (file) => this.flush(file))
-      const bad = changed === null ? await this.readBack(completeFiles) : []
+      const failedPieces = changed === null ? await this.readBack(completeFiles) : []
       if (signal.aborted) return
-      if (bad.length > 0) changed = await this.firstChanged(completeFiles, async () => true)
+      if (failedPieces.length > 0) changed = await this.firstChanged(completeFiles, async () => true)
       if (changed !== null) {
-        this.of.changed(files.guard.ledger.pathOf(changed))
+        this.options.onFileChanged(files.guard.ledger.pathOf(changed))
         if (!(await pause(RETRY_MS, signal))) return
         continue
       }
-      for (const piece of bad) wrong(piece)
-      for (const file of this.reading) this.unproven.delete(file)
+      for (const piece of failedPieces) onHashFailure(piece)
+      for (const file of this.reading) this.unverified.delete(file)
     }
   }
 
   /** Hashes the pieces of the given files and returns those that fail. */
   private async readBack(completeFiles: readonly number[]): Promise<number[]> {
-    const { files } = this.of
+    const { files } = this.options
     // A co-writer may have overwritten blocks of a piece between their arrival and its hash check.
-    const all = this.of.all || files.guard.ledger.coWriters.size > 0
+    const all = this.options.all || files.guard.ledger.coWriters.size > 0
     const pieces = new Set<number>()
     for (const file of completeFiles) {
       const { first, last } = files.layout.piecesOf(file)!
-      for (let piece = first; piece <= last; piece++) if (all || !this.of.hashed(piece)) pieces.add(piece)
+      for (let piece = first; piece <= last; piece++) if (all || !this.options.wasHashed(piece)) pieces.add(piece)
     }
-    const bad: number[] = []
+    const failedPieces: number[] = []
     let count = 0
-    this.share = 0
+    this.progress = 0
     await check({
-      ...this.of,
+      ...this.options,
       pieces: [...pieces],
-      checked: (piece, right) => {
-        if (!right) bad.push(piece)
-        this.share = ++count / pieces.size
+      checked: (piece, matches) => {
+        if (!matches) failedPieces.push(piece)
+        this.progress = ++count / pieces.size
       },
     })
-    return bad
+    return failedPieces
   }
 
   /** Returns the first file that fails `prepare` or has changed, or null. */
@@ -144,7 +144,7 @@ export class ReadBackCheck {
     files: readonly number[],
     prepare: (file: number) => Promise<boolean>,
   ): Promise<number | null> {
-    const { guard } = this.of.files
+    const { guard } = this.options.files
     for (const file of files) if (!(await prepare(file)) || (await guard.hasChanged(file))) return file
     return null
   }
@@ -154,7 +154,7 @@ export class ReadBackCheck {
    * fails.
    */
   private async flush(file: number): Promise<boolean> {
-    const { files } = this.of
+    const { files } = this.options
     const { guard } = files
     const { executable, lengthBytes } = files.layout.contents.files[file]!
     try {

@@ -29,15 +29,15 @@ type PartialPiece = {
   readonly blocks: Uint8Array
   digest: Digest
   /** Number of leading chunks that have been hashed. */
-  hashed: number
+  hashedChunks: number
   /** Number of leading chunks that have been written or are being written. */
-  written: number
+  writtenChunks: number
   /** Number of blocks that were downloaded again because their first sender was not trusted. */
-  replaced: number
+  replacedBlocks: number
   /** Tail of the write queue. Resolves when all queued writes are done. */
   writing: Promise<void>
   /** True once the piece has been submitted for verification or discarded. */
-  over: boolean
+  isClosed: boolean
 }
 
 /**
@@ -51,10 +51,10 @@ export type PieceBackend = {
   read(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
   /** Transfers a chunk of a verified piece to the read cache. */
   keep(piece: number, chunk: number, memoryChunk: number): void
-  sum(block: Uint8Array): Uint8Array
+  hash(block: Uint8Array): Uint8Array
 }
 
-export type VerifyResult = { readonly ok: boolean; readonly sums: Uint8Array | null }
+export type VerifyResult = { readonly ok: boolean; readonly blockHashes: Uint8Array | null }
 
 export class PieceBuffers {
   private readonly memory: Memory
@@ -78,12 +78,12 @@ export class PieceBuffers {
    * Returns the memory offset for the piece's byte at `begin`. Returns -1 if memory is full; `Memory.onRoom`
    * is called once there is space.
    */
-  place(piece: number, begin: number): number {
+  offsetFor(piece: number, begin: number): number {
     const partial = this.latest?.piece === piece ? this.latest : this.partial(piece)
     const index = Math.floor(begin / CHUNK_BYTES)
     let chunk = partial.chunks[index]!
     if (chunk === NONE) {
-      chunk = this.memory.take()
+      chunk = this.memory.allocate()
       if (chunk === NONE) {
         void this.spill()
         return NONE
@@ -98,28 +98,28 @@ export class PieceBuffers {
 
   /** Resets a block that another peer is sending again. Restarts the hash if it already covers the block. */
   private replace(partial: PartialPiece, block: number): void {
-    partial.replaced++
+    partial.replacedBlocks++
     partial.blocks[block] = 0
     const index = Math.floor(block / BLOCKS_PER_CHUNK)
-    partial.written = Math.min(partial.written, index)
-    if (partial.hashed <= index) return
+    partial.writtenChunks = Math.min(partial.writtenChunks, index)
+    if (partial.hashedChunks <= index) return
     partial.digest = this.backend.digest(partial.piece)
-    partial.hashed = 0
+    partial.hashedChunks = 0
   }
 
   /** Marks a block as completely received. */
-  filled(piece: number, begin: number): void {
+  onBlockReceived(piece: number, begin: number): void {
     const partial = this.open.get(piece)
     if (partial === undefined) return
     partial.blocks[Math.floor(begin / BLOCK_BYTES)] = IN_MEMORY
     if (partial.lengthBytes > MAX_BUFFERED_PIECE_BYTES) {
       this.hashAvailable(partial)
       this.writeBehind(partial)
-    } else if (partial.digest.rightAtOnce === null) this.hashAvailable(partial)
+    } else if (partial.digest.verifyInMemory === null) this.hashAvailable(partial)
   }
 
   /** Discards a partially received block after its sender disconnected. */
-  abandoned(piece: number, begin: number): void {
+  onBlockAbandoned(piece: number, begin: number): void {
     const partial = this.open.get(piece)
     if (partial !== undefined) partial.blocks[Math.floor(begin / BLOCK_BYTES)]! &= ~RECEIVING
   }
@@ -134,24 +134,24 @@ export class PieceBuffers {
    * Verifies a piece whose blocks have all arrived. If the hash matches, the piece is written before this
    * resolves.
    */
-  verify(piece: number, withSums: boolean): Promise<VerifyResult> {
-    const verdict = this.verifyAndWrite(this.partial(piece), withSums)
+  verify(piece: number, withHashes: boolean): Promise<VerifyResult> {
+    const verdict = this.verifyAndWrite(this.partial(piece), withHashes)
     this.verifying.set(piece, verdict)
-    const over = (): unknown => this.verifying.delete(piece)
-    verdict.then(over, over)
+    const cleanUp = (): unknown => this.verifying.delete(piece)
+    verdict.then(cleanUp, cleanUp)
     return verdict
   }
 
-  private async verifyAndWrite(partial: PartialPiece, withSums: boolean): Promise<VerifyResult> {
+  private async verifyAndWrite(partial: PartialPiece, withHashes: boolean): Promise<VerifyResult> {
     this.detach(partial)
     try {
       const ok = await this.hashMatches(partial)
-      const sums = withSums || !ok ? await this.sums(partial) : null
+      const hashes = withHashes || !ok ? await this.blockHashes(partial) : null
       if (ok) {
         await this.write(partial, 0, partial.chunks.length)
         this.keep(partial)
       }
-      return { ok, sums }
+      return { ok, blockHashes: hashes }
     } finally {
       this.free(partial)
     }
@@ -159,37 +159,37 @@ export class PieceBuffers {
 
   private async hashMatches(partial: PartialPiece): Promise<boolean> {
     await partial.writing
-    const { chunks, digest, hashed } = partial
-    const { rightAtOnce } = digest
+    const { chunks, digest, hashedChunks } = partial
+    const { verifyInMemory } = digest
     if (
-      rightAtOnce !== null &&
-      hashed === 0 &&
+      verifyInMemory !== null &&
+      hashedChunks === 0 &&
       chunks.every((_, index) => this.isChunkComplete(partial, index))
     )
-      return rightAtOnce(this.views(partial, 0, partial.blocks.length))
+      return verifyInMemory(this.views(partial, 0, partial.blocks.length))
     await this.hashRest(partial)
-    return digest.right()
+    return digest.matches()
   }
 
   discard(piece: number): void {
     const partial = this.open.get(piece)
     if (partial === undefined) return
     this.detach(partial)
-    const over = partial.writing.then(
+    const cleanUp = partial.writing.then(
       () => this.free(partial),
       () => this.free(partial),
     )
-    this.draining.set(piece, over)
-    void over.then(() => this.draining.get(piece) === over && this.draining.delete(piece))
+    this.draining.set(piece, cleanUp)
+    void cleanUp.then(() => this.draining.get(piece) === cleanUp && this.draining.delete(piece))
   }
 
   /** True if the piece is partially downloaded or being verified, so it may have useful data on disk. */
-  knows(piece: number): boolean {
+  isInProgress(piece: number): boolean {
     return this.open.has(piece) || this.verifying.has(piece)
   }
 
   /** Resolves when every piece under verification has been written or has failed. */
-  async rest(): Promise<void> {
+  async whenIdle(): Promise<void> {
     await Promise.allSettled(this.verifying.values())
   }
 
@@ -197,11 +197,11 @@ export class PieceBuffers {
    * Returns, for each partial piece, a bitfield (high bit first) of its blocks on disk. If `writing` is set,
    * blocks in memory are written first.
    */
-  async settle(writing: boolean): Promise<Map<number, Uint8Array>> {
+  async flushPartialPieces(writing: boolean): Promise<Map<number, Uint8Array>> {
     const found = new Map<number, Uint8Array>()
     for (const partial of [...this.open.values()]) {
       if (writing) await this.write(partial, 0, partial.chunks.length)
-      if (partial.over) continue
+      if (partial.isClosed) continue
       const blocks = new Uint8Array(bytesOfBits(partial.blocks.length))
       for (const [block, state] of partial.blocks.entries())
         if ((state & ON_DISK) !== 0) setBit(blocks, block)
@@ -225,11 +225,11 @@ export class PieceBuffers {
         chunks: new Int32Array(Math.ceil(lengthBytes / CHUNK_BYTES)).fill(NONE),
         blocks: new Uint8Array(Math.ceil(lengthBytes / BLOCK_BYTES)),
         digest: this.backend.digest(piece),
-        hashed: 0,
-        written: 0,
-        replaced: 0,
+        hashedChunks: 0,
+        writtenChunks: 0,
+        replacedBlocks: 0,
         writing: this.draining.get(piece) ?? Promise.resolve(),
-        over: false,
+        isClosed: false,
       }
       this.open.set(piece, partial)
     }
@@ -238,7 +238,7 @@ export class PieceBuffers {
   }
 
   private detach(partial: PartialPiece): void {
-    partial.over = true
+    partial.isClosed = true
     this.open.delete(partial.piece)
     if (this.latest === partial) this.latest = null
   }
@@ -264,29 +264,29 @@ export class PieceBuffers {
    * Hashes the next complete chunks. Hashing incrementally keeps a large piece from blocking the event loop.
    */
   private hashAvailable(partial: PartialPiece): void {
-    while (partial.hashed < partial.chunks.length && this.isChunkComplete(partial, partial.hashed))
-      partial.digest.update(this.view(partial, partial.hashed++))
+    while (partial.hashedChunks < partial.chunks.length && this.isChunkComplete(partial, partial.hashedChunks))
+      partial.digest.update(this.view(partial, partial.hashedChunks++))
   }
 
   /** Finishes the hash. Chunks that were evicted before they could be hashed are read back from disk. */
   private async hashRest(partial: PartialPiece): Promise<void> {
     this.hashAvailable(partial)
-    if (partial.hashed === partial.chunks.length) return
-    await this.write(partial, partial.hashed, partial.chunks.length)
+    if (partial.hashedChunks === partial.chunks.length) return
+    await this.write(partial, partial.hashedChunks, partial.chunks.length)
     const scratch = Buffer.allocUnsafeSlow(RUN_CHUNKS * CHUNK_BYTES)
-    while (partial.hashed < partial.chunks.length) {
-      const begin = partial.hashed * CHUNK_BYTES
+    while (partial.hashedChunks < partial.chunks.length) {
+      const begin = partial.hashedChunks * CHUNK_BYTES
       const run = scratch.subarray(0, Math.min(scratch.length, partial.lengthBytes - begin))
       await this.backend.read(partial.piece, begin, [run])
       for (let at = 0; at < run.length; at += CHUNK_BYTES)
         partial.digest.update(run.subarray(at, at + CHUNK_BYTES))
-      partial.hashed += Math.ceil(run.length / CHUNK_BYTES)
+      partial.hashedChunks += Math.ceil(run.length / CHUNK_BYTES)
     }
   }
 
   /** Returns the concatenated hashes of all blocks, which identify the bad blocks after a hash failure. */
-  private async sums(partial: PartialPiece): Promise<Uint8Array> {
-    const sums = new Uint8Array(partial.blocks.length * BLOCK_HASH_BYTES)
+  private async blockHashes(partial: PartialPiece): Promise<Uint8Array> {
+    const hashes = new Uint8Array(partial.blocks.length * BLOCK_HASH_BYTES)
     const scratch = Buffer.allocUnsafeSlow(BLOCK_BYTES)
     for (const [block, state] of partial.blocks.entries()) {
       const begin = block * BLOCK_BYTES
@@ -296,17 +296,17 @@ export class PieceBuffers {
         const from = begin % CHUNK_BYTES
         bytes = this.view(partial, Math.floor(begin / CHUNK_BYTES)).subarray(from, from + length)
       } else await this.backend.read(partial.piece, begin, [bytes])
-      sums.set(this.backend.sum(bytes), block * BLOCK_HASH_BYTES)
+      hashes.set(this.backend.hash(bytes), block * BLOCK_HASH_BYTES)
     }
-    return sums
+    return hashes
   }
 
   /** Writes the hashed chunks of a large piece in batches and releases their memory. */
   private writeBehind(partial: PartialPiece): void {
-    const { hashed, written, chunks } = partial
-    if (hashed - written < RUN_CHUNKS && (hashed < chunks.length || hashed === written)) return
-    partial.written = hashed
-    this.write(partial, written, hashed).then(
+    const { hashedChunks, writtenChunks, chunks } = partial
+    if (hashedChunks - writtenChunks < RUN_CHUNKS && (hashedChunks < chunks.length || hashedChunks === writtenChunks)) return
+    partial.writtenChunks = hashedChunks
+    this.write(partial, writtenChunks, hashedChunks).then(
       () => this.freeWritten(partial),
       () => {},
     )
@@ -322,9 +322,9 @@ export class PieceBuffers {
     try {
       for (const partial of [...this.open.values()]) {
         // The piece completed in the meantime and needs its memory for hashing.
-        if (partial.over) continue
+        if (partial.isClosed) continue
         await this.write(partial, 0, partial.chunks.length)
-        if (!partial.over && this.freeWritten(partial) > 0) return
+        if (!partial.isClosed && this.freeWritten(partial) > 0) return
       }
     } catch {
       // The store is closing. The unwritten blocks will be downloaded again.
@@ -357,14 +357,14 @@ export class PieceBuffers {
    */
   private views(partial: PartialPiece, first: number, end: number): Uint8Array[] {
     const views: Uint8Array[] = []
-    const place = (block: number): number =>
+    const offsetOf = (block: number): number =>
       partial.chunks[Math.floor(block / BLOCKS_PER_CHUNK)]! * CHUNK_BYTES +
       (block % BLOCKS_PER_CHUNK) * BLOCK_BYTES
     for (let block = first; block < end; ) {
-      const from = place(block)
+      const from = offsetOf(block)
       const begin = block
       do block = Math.min(end, (Math.floor(block / BLOCKS_PER_CHUNK) + 1) * BLOCKS_PER_CHUNK)
-      while (block < end && place(block) === from + (block - begin) * BLOCK_BYTES)
+      while (block < end && offsetOf(block) === from + (block - begin) * BLOCK_BYTES)
       const bytes = Math.min(block * BLOCK_BYTES, partial.lengthBytes) - begin * BLOCK_BYTES
       views.push(this.memory.bytes.subarray(from, from + bytes))
     }
@@ -372,10 +372,10 @@ export class PieceBuffers {
   }
 
   private async writeRun(partial: PartialPiece, first: number, end: number): Promise<void> {
-    const { replaced } = partial
+    const { replacedBlocks } = partial
     await this.backend.write(partial.piece, first * BLOCK_BYTES, this.views(partial, first, end))
     // A block was replaced during the write. Leave the range unmarked so that it is written again.
-    if (partial.replaced !== replaced) return
+    if (partial.replacedBlocks !== replacedBlocks) return
     for (let block = first; block < end; block++) partial.blocks[block]! |= ON_DISK
   }
 
@@ -389,7 +389,7 @@ export class PieceBuffers {
       const blocks = partial.blocks.subarray(index * BLOCKS_PER_CHUNK, (index + 1) * BLOCKS_PER_CHUNK)
       if (blocks.some((state) => state !== 0 && (state & ~IN_MEMORY) !== ON_DISK)) continue
       for (const [block, state] of blocks.entries()) blocks[block] = state & ON_DISK
-      this.memory.give(chunk)
+      this.memory.deallocate(chunk)
       partial.chunks[index] = NONE
       count++
     }
@@ -409,7 +409,7 @@ export class PieceBuffers {
 
   private free(partial: PartialPiece): void {
     for (let index = partial.chunks.length - 1; index >= 0; index--)
-      if (partial.chunks[index] !== NONE) this.memory.give(partial.chunks[index]!)
+      if (partial.chunks[index] !== NONE) this.memory.deallocate(partial.chunks[index]!)
     partial.chunks.fill(NONE)
   }
 }

@@ -37,7 +37,7 @@ export class ReadCache implements ChunkOwner {
     const key = piece * this.chunksPerPiece + chunk
     this.drop(key)
     this.cached.set(key, memoryChunk)
-    this.memory.keep(memoryChunk, this, key)
+    this.memory.moveToCache(memoryChunk, this, key)
   }
 
   forget(key: number): void {
@@ -111,12 +111,12 @@ export class ReadCache implements ChunkOwner {
     for (const key of [...this.requested].sort((a, b) => a - b)) {
       if (this.cached.has(key)) cachedPieces.add(this.pieceOf(key))
       else if (!this.reading.has(key)) {
-        const chunk = this.memory.takeToLend(this, key)
+        const chunk = this.memory.allocateForRead(this, key)
         // Memory is full. `retry` continues with the remaining requests.
         if (chunk === -1) break
         this.reading.add(key)
-        const follows = key === first + run.length && this.pieceOf(key) === this.pieceOf(first)
-        if (run.length > 0 && (!follows || run.length === RUN_CHUNKS)) {
+        const isAdjacent = key === first + run.length && this.pieceOf(key) === this.pieceOf(first)
+        if (run.length > 0 && (!isAdjacent || run.length === RUN_CHUNKS)) {
           void this.read(first, run)
           run = []
         }
@@ -132,11 +132,11 @@ export class ReadCache implements ChunkOwner {
   private async read(first: number, chunks: readonly number[]): Promise<void> {
     const piece = this.pieceOf(first)
     const begin = (first % this.chunksPerPiece) * CHUNK_BYTES
-    let left = this.backend.pieceBytes(piece) - begin
+    let bytesLeft = this.backend.pieceBytes(piece) - begin
     const views = chunks.map((chunk) => {
       const at = chunk * CHUNK_BYTES
-      const length = Math.min(CHUNK_BYTES, left)
-      left -= length
+      const length = Math.min(CHUNK_BYTES, bytesLeft)
+      bytesLeft -= length
       return this.memory.bytes.subarray(at, at + length)
     })
     const error = await this.backend.read(piece, begin, views).then(

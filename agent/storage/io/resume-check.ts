@@ -2,26 +2,26 @@
 // other pieces that can be read must be hashed.
 
 import { hasBit } from '../../torrent/state/bitfield.ts'
-import { isUnchanged, type Mark } from '../fs/file-state.ts'
+import { isUnchanged, type FileStamp } from '../fs/file-state.ts'
 import type { Layout } from '../fs/layout.ts'
 import type { Resume } from './resume.ts'
 
-export type Trust = {
+export type ResumeCheck = {
   readonly have: Uint8Array
   readonly partial: Map<number, Uint8Array>
   /** Pieces that must be hashed, in ascending order. */
-  readonly doubtful: readonly number[]
+  readonly toHash: readonly number[]
 }
 
 /**
  * Determines which pieces can be trusted without hashing. `marks` is the current state of each file, indexed
  * like `Resume.marks`.
  */
-export function trust(layout: Layout, saved: Resume | null, marks: readonly (Mark | null)[]): Trust {
+export function checkResume(layout: Layout, saved: Resume | null, marks: readonly (FileStamp | null)[]): ResumeCheck {
   const { files, piecesCount } = layout.contents
-  const storageIndexOf = (file: number): number => (saved?.aside.has(file) ? files.length : file)
+  const storageIndexOf = (file: number): number => (saved?.skipped.has(file) ? files.length : file)
   const have = saved === null ? new Uint8Array(Math.ceil(piecesCount / 8)) : Uint8Array.from(saved.have)
-  const doubtful: number[] = []
+  const toHash: number[] = []
   let last = -1
   for (const file of files.keys()) {
     const storageIndex = storageIndexOf(file)
@@ -30,7 +30,7 @@ export function trust(layout: Layout, saved: Resume | null, marks: readonly (Mar
       continue
     for (let piece = Math.max(pieces.first, last + 1); piece <= pieces.last; piece++) {
       have[piece >> 3]! &= ~(0x80 >> (piece & 7))
-      if (layout.filesOf(piece).every((one) => marks[storageIndexOf(one)] !== null)) doubtful.push(piece)
+      if (layout.filesOf(piece).every((one) => marks[storageIndexOf(one)] !== null)) toHash.push(piece)
     }
     last = Math.max(last, pieces.last)
   }
@@ -38,6 +38,6 @@ export function trust(layout: Layout, saved: Resume | null, marks: readonly (Mar
   for (const piece of partial.keys())
     if (layout.filesOf(piece).some((one) => marks[storageIndexOf(one)] === null)) partial.delete(piece)
   // Padding-only pieces are all zeros and need no download, but their hashes must still be checked.
-  const unseen = layout.emptyPieces().filter((piece) => !hasBit(have, piece))
-  return { have, partial, doubtful: [...doubtful, ...unseen].sort((a, b) => a - b) }
+  const missingPadding = layout.emptyPieces().filter((piece) => !hasBit(have, piece))
+  return { have, partial, toHash: [...toHash, ...missingPadding].sort((a, b) => a - b) }
 }

@@ -12,9 +12,9 @@ const STATE: Resume = {
   have: Uint8Array.of(0xff, 0, 0b0010_0000),
   partial: new Map([[9, Uint8Array.of(0b1010_0000)]]),
   marks: [mark, null, { ...mark, inode: 1n, links: 1n }, null],
-  aside: new Set([1]),
+  skipped: new Set([1]),
   names: new Map([[2, 'torrent/in/zwölf']]),
-  unproven: new Set([0]),
+  unverified: new Set([0]),
   extra: { any: ['json', 1] },
 }
 
@@ -47,7 +47,7 @@ test('never throws on corrupt data with a valid checksum, and accepts only data 
     if (read === null) continue
     accepted++
     assert.equal(read.have.length, STATE.have.length)
-    for (const file of [...read.aside, ...read.unproven, ...read.names.keys()]) assert.ok(file < 3)
+    for (const file of [...read.skipped, ...read.unverified, ...read.names.keys()]) assert.ok(file < 3)
   }
   assert.ok(accepted > 100)
 })

@@ -10,7 +10,7 @@ import { crc32 } from 'node:zlib'
 import { type Bencode, decode, type Encodable, encode } from '../../../wire/bittorrent/bencode.ts'
 import { type Contents, pieceBytes } from '../../../wire/bittorrent/contents.ts'
 import { isValidBitfield } from '../../torrent/state/bitfield.ts'
-import type { Mark } from '../fs/file-state.ts'
+import type { FileStamp } from '../fs/file-state.ts'
 
 export type Resume = {
   /** Bitfield of the verified pieces, high bit first (BEP 3). */
@@ -18,13 +18,13 @@ export type Resume = {
   /** For each partial piece, a bitfield of its blocks on disk, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
   /** One for each file and one for the parts file. Null if the file was missing or must be hashed. */
-  readonly marks: readonly (Mark | null)[]
+  readonly marks: readonly (FileStamp | null)[]
   /** Skipped files. Their bytes in pieces shared with wanted files are stored in the parts file. */
-  readonly aside: ReadonlySet<number>
+  readonly skipped: ReadonlySet<number>
   /** Paths of renamed files, as versions up to 0.4.0 stored them. The ledger has replaced this field. */
   readonly names: ReadonlyMap<number, string>
   /** Complete files that have not yet been read back and verified. */
-  readonly unproven: ReadonlySet<number>
+  readonly unverified: ReadonlySet<number>
   /** Arbitrary JSON that the store's owner saves with the resume data. */
   readonly extra: unknown
 }
@@ -47,9 +47,9 @@ export function writeResume(contents: Contents, state: Resume): Uint8Array {
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
     marks: marksToBytes(state.marks),
     links: Uint8Array.from(state.marks, (mark) => Math.min(MAX_LINKS, Number(mark?.links ?? 1))),
-    aside: [...state.aside],
+    skipped: [...state.skipped],
     names: [...state.names].map(([file, path]): Encodable => [file, path]),
-    unproven: [...state.unproven],
+    unverified: [...state.unverified],
     extra: JSON.stringify(state.extra ?? null),
   })
   const bytes = Buffer.alloc(HEAD_BYTES + body.length)
@@ -84,18 +84,18 @@ function read(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume |
     const path = Buffer.from(bytes).toString()
     return ESCAPING_PATH.test(path) ? null : path
   })
-  const aside = numbers(state.get('aside'), filesCount)
-  const unproven = numbers(state.get('unproven'), filesCount)
+  const skipped = numbers(state.get('aside'), filesCount)
+  const unverified = numbers(state.get('unproven'), filesCount)
   const extra = json(state.get('extra'))
-  if (partial === null || names === null || aside === null || unproven === null || extra === undefined)
+  if (partial === null || names === null || skipped === null || unverified === null || extra === undefined)
     return null
   return {
     have: Uint8Array.from(have),
     partial,
     marks: marksOf(marks, state.get('links')),
-    aside,
+    skipped,
     names,
-    unproven,
+    unverified,
     extra,
   }
 }
@@ -145,7 +145,7 @@ function json(text: Bencode | undefined): unknown {
   }
 }
 
-function marksToBytes(marks: readonly (Mark | null)[]): Uint8Array {
+function marksToBytes(marks: readonly (FileStamp | null)[]): Uint8Array {
   const bytes = Buffer.alloc(marks.length * MARK_BYTES)
   for (const [i, mark] of marks.entries())
     if (mark !== null)
@@ -155,7 +155,7 @@ function marksToBytes(marks: readonly (Mark | null)[]): Uint8Array {
   return bytes
 }
 
-function marksOf(bytes: Uint8Array, linkCounts: Bencode | undefined): (Mark | null)[] {
+function marksOf(bytes: Uint8Array, linkCounts: Bencode | undefined): (FileStamp | null)[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
   return Array.from({ length: bytes.length / MARK_BYTES }, (_, i) => {
     const [sizeBytes, mtimeNs, ctimeNs, inode] = [0, 8, 16, 24].map((at) =>

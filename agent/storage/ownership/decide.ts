@@ -6,7 +6,7 @@ import {
   fileTimeOf,
   hasId,
   isUnchanged,
-  type Mark,
+  type FileStamp,
   sameSizeAndTime,
 } from '../fs/file-state.ts'
 import { type FileRecord, isWritable, type Role } from '../guard/ledger.ts'
@@ -31,12 +31,12 @@ export type Evidence = {
   foreign: boolean
 }
 
-export type Facts = {
+export type FileFacts = {
   readonly record: Pick<FileRecord, 'role' | 'id' | 'dirty'>
   /** The file's length in the torrent. */
   readonly lengthBytes: number
   /** The file at the last save of the resume data, or null if that is not known. */
-  readonly saved: Mark | null
+  readonly saved: FileStamp | null
   readonly now: FileState
   readonly evidence: Evidence
   /**
@@ -57,7 +57,7 @@ export type Facts = {
  */
 export type Decision = Exclude<Role, 'none' | 'legacy'> | 'conflict' | 'changed'
 
-export function decide(facts: Facts): Decision {
+export function decide(facts: FileFacts): Decision {
   const { record, now, evidence, exclusive } = facts
   const length = BigInt(facts.lengthBytes)
   const complete = now.sizeBytes === length && !evidence.incomplete
@@ -81,7 +81,7 @@ export function decide(facts: Facts): Decision {
 }
 
 /** True if the file is still the one that the agent was writing, and holds no data from another program. */
-function isStillOwned({ record, saved, now, evidence, lengthBytes }: Facts): boolean {
+function isStillOwned({ record, saved, now, evidence, lengthBytes }: FileFacts): boolean {
   if (!isWritable(record.role) || now.symlink || now.sizeBytes > BigInt(lengthBytes)) return false
   if (isUnchanged(saved, now)) return true
   const untouched = sameSizeAndTime(saved, now)

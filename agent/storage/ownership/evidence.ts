@@ -3,10 +3,10 @@
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { type FileState, hasId, sameSizeAndTime } from '../fs/file-state.ts'
 import type { Folder } from '../io/file-set.ts'
-import type { Stretch } from '../fs/layout.ts'
+import type { FileRange } from '../fs/layout.ts'
 import type { Resume } from '../io/resume.ts'
 import type { Evidence } from './decide.ts'
-import { DataUnavailable } from '../guard/errors.ts'
+import { DataUnavailableError } from '../guard/errors.ts'
 import { isWritable } from '../guard/ledger.ts'
 
 /** An interrupted write ends at a multiple of this within the file, or at a block boundary. */
@@ -43,7 +43,7 @@ export class EvidenceReader {
   }
 
   /** Returns the evidence on a file. Without `read`, the fields about its bytes stay false. */
-  async about(file: number, read: boolean): Promise<Evidence> {
+  async evidenceFor(file: number, read: boolean): Promise<Evidence> {
     const { files, states, saved, have, failed, isKnown, signal } = this.pieces
     const evidence: Evidence = {
       verified: false,
@@ -66,13 +66,13 @@ export class EvidenceReader {
       evidence.incomplete = true
       // A piece without a known hash can be neither confirmed nor ruled out.
       const known = isKnown(piece)
-      const stretches = this.stretchesOf(piece)
-      if (known && stretches.length === 1) evidence.differs = true
+      const ranges = this.fileRangesOf(piece)
+      if (known && ranges.length === 1) evidence.differs = true
       // A changed neighbor explains why a shared piece fails in a file whose size and mtime are the same.
       const isExplained =
-        wasSaved && !this.isTouched(file) && stretches.some((one) => this.isTouched(one.file))
+        wasSaved && !this.isTouched(file) && ranges.some((one) => this.isTouched(one.file))
       if (known && wasSaved && evidence.lost !== 'proven') {
-        const { offsetBytes, lengthBytes } = stretches.find((stretch) => stretch.file === file)!
+        const { offsetBytes, lengthBytes } = ranges.find((range) => range.file === file)!
         const truncated = states[file]!.sizeBytes < BigInt(offsetBytes + lengthBytes)
         evidence.lost = (failed.has(piece) && !isExplained) || truncated ? 'proven' : 'maybe'
       }
@@ -99,12 +99,12 @@ export class EvidenceReader {
 
   private isTouched(file: number): boolean {
     const { files, saved, states } = this.pieces
-    return !files.aside.has(file) && !sameSizeAndTime(saved?.marks[file] ?? null, states[file]!)
+    return !files.skipped.has(file) && !sameSizeAndTime(saved?.marks[file] ?? null, states[file]!)
   }
 
-  private stretchesOf(piece: number): Stretch[] {
+  private fileRangesOf(piece: number): FileRange[] {
     const { layout } = this.pieces.files
-    return layout.stretches(piece * layout.contents.pieceLengthBytes, layout.pieceBytes(piece))
+    return layout.fileRanges(piece * layout.contents.pieceLengthBytes, layout.pieceBytes(piece))
   }
 
   /** True if the agent's own writes can leave the file with its current size. */
@@ -121,8 +121,8 @@ export class EvidenceReader {
     const hash = this.pieces.failed.get(piece)
     const isHole = hash !== undefined && this.zeroHashes.has(hash)
     const fills = new Map<number, Fill>()
-    for (const stretch of this.stretchesOf(piece))
-      fills.set(stretch.file, isHole ? 'zeros' : await this.fillOf(stretch))
+    for (const range of this.fileRangesOf(piece))
+      fills.set(range.file, isHole ? 'zeros' : await this.fillOf(range))
     if (hash !== undefined && fills.values().every((fill) => fill === 'zeros')) this.zeroHashes.add(hash)
     this.last = { piece, fills }
     return fills
@@ -133,15 +133,15 @@ export class EvidenceReader {
     const { ledger } = this.pieces.files.guard
     const path = ledger.pathOf(file)
     if (syscall !== undefined && ledger.files[file]!.role !== 'none')
-      throw new DataUnavailable(`cannot check the files: ${message}. Check its permissions and its disk`, [
+      throw new DataUnavailableError(`cannot check the files: ${message}. Check its permissions and its disk`, [
         path,
       ])
     bytes.fill(1)
   }
 
-  private async fillOf({ file, offsetBytes, lengthBytes }: Stretch): Promise<Fill> {
+  private async fillOf({ file, offsetBytes, lengthBytes }: FileRange): Promise<Fill> {
     const { files, states } = this.pieces
-    const size = files.aside.has(file) ? 0 : Number(states[file]?.sizeBytes ?? 0)
+    const size = files.skipped.has(file) ? 0 : Number(states[file]?.sizeBytes ?? 0)
     const end = Math.min(size, offsetBytes + lengthBytes)
     let [data, gaps] = [false, end < offsetBytes + lengthBytes]
     for (let at = offsetBytes; at < end && !(data && gaps); ) {

@@ -10,8 +10,8 @@ import { directoryId, type FileState, filesAt, fileTimeOf, hasId, isUnchanged } 
 import { Folder } from '../io/file-set.ts'
 import type { Layout } from '../fs/layout.ts'
 import type { Resume } from '../io/resume.ts'
-import { trust } from '../io/resume-check.ts'
-import { type Decision, decide, type Facts, type LegacyHistory, legacyDownloads } from './decide.ts'
+import { checkResume } from '../io/resume-check.ts'
+import { type Decision, decide, type FileFacts, type LegacyHistory, legacyDownloads } from './decide.ts'
 import { EvidenceReader } from './evidence.ts'
 import { FileGuard } from '../guard/guard.ts'
 import { isWritable, type Ledger } from '../guard/ledger.ts'
@@ -23,7 +23,7 @@ export type TorrentData = {
   readonly layout: Layout
   readonly ledger: Ledger
   readonly disk: Disk
-  readonly judge: PieceVerifier
+  readonly verifier: PieceVerifier
   /** The resume data, or null if there is none. */
   readonly saved: Resume | null
   /** Replaces the stored resume data. */
@@ -69,7 +69,7 @@ export type Inspection = {
 export async function inspect(data: TorrentData, options: InspectOptions = {}): Promise<Inspection> {
   const { layout, ledger, disk, saved } = data
   const { files } = layout.contents
-  const isUnused = (file: number): boolean => files[file]?.padding === true || saved?.aside.has(file) === true
+  const isUnused = (file: number): boolean => files[file]?.padding === true || saved?.skipped.has(file) === true
   const states = await filesAt(ledger.files.map((_, file) => (isUnused(file) ? null : ledger.pathOf(file))))
   const parts = states[ledger.partsFile]!
   if (parts !== null && !ownsPartsFile(data, parts)) states[ledger.partsFile] = null
@@ -81,10 +81,10 @@ export async function inspect(data: TorrentData, options: InspectOptions = {}): 
     rootId,
     marks: states,
   })
-  const folder = new Folder(layout, disk, guard, saved?.aside)
+  const folder = new Folder(layout, disk, guard, saved?.skipped)
   try {
     const { have, hashed, partial, failed } = await hashChanged(data, folder, states, options)
-    const isKnown = data.judge.knows
+    const isKnown = data.verifier.hasHash
     const reader = new EvidenceReader({
       files: folder,
       states,
@@ -148,7 +148,7 @@ function isUntouchedAdoption(
     saved,
     now,
     evidence,
-  }: Pick<Facts, 'record' | 'lengthBytes' | 'saved' | 'now' | 'evidence'>,
+  }: Pick<FileFacts, 'record' | 'lengthBytes' | 'saved' | 'now' | 'evidence'>,
   { recheck }: InspectOptions,
 ): boolean {
   const matches = now.sizeBytes === BigInt(lengthBytes) && !evidence.differs
@@ -172,33 +172,33 @@ function heldData({ layout, ledger, saved }: TorrentData, file: number): boolean
 }
 
 async function hashChanged(
-  { layout, disk, judge, saved, signal, progress }: TorrentData,
+  { layout, disk, verifier, saved, signal, progress }: TorrentData,
   files: Folder,
   states: readonly (FileState | null)[],
   { recheck, hashedSinceMs = null, only }: InspectOptions,
 ): Promise<Pick<Inspection, 'have' | 'hashed' | 'partial'> & { readonly failed: Map<number, string> }> {
   const trusted = recheck && saved !== null ? { ...saved, marks: states.map(() => null) } : saved
-  const { have, partial, doubtful } = trust(layout, trusted, states)
+  const { have, partial, toHash } = checkResume(layout, trusted, states)
   const hashed = new Uint8Array(bytesOfBits(layout.contents.piecesCount))
   const failed = new Map<number, string>()
   if (
     hashedSinceMs !== null &&
     states.every((now) => now === null || now.ctimeNs < fileTimeOf(hashedSinceMs))
   ) {
-    for (const piece of doubtful) setBit(have, piece)
+    for (const piece of toHash) setBit(have, piece)
     return { have, hashed, partial, failed }
   }
-  const pieces = only === undefined ? doubtful : doubtful.filter((piece) => layout.filesOf(piece).some(only))
+  const pieces = only === undefined ? toHash : toHash.filter((piece) => layout.filesOf(piece).some(only))
   let count = 0
   const onHash = (piece: number, hash: Uint8Array | null): void => {
-    if (judge.right(piece, hash)) {
+    if (verifier.matches(piece, hash)) {
       setBit(have, piece)
       setBit(hashed, piece)
       partial.delete(piece)
     } else if (hash !== null) failed.set(piece, hash.toBase64())
     progress(++count, pieces.length)
   }
-  await hashPieces({ files, pool: disk.hashing, pieces, sums: judge.sums, signal, hashed: onHash })
+  await hashPieces({ files, pool: disk.hashPool, pieces, hashes: verifier.hashes, signal, hashed: onHash })
   signal.throwIfAborted()
   return { have, hashed, partial, failed }
 }
@@ -209,22 +209,22 @@ async function gatherFacts(
   reader: EvidenceReader,
   states: readonly (FileState | null)[],
   options: InspectOptions,
-): Promise<Map<number, Facts>> {
+): Promise<Map<number, FileFacts>> {
   const { layout, ledger, disk, saved } = data
-  const facts = new Map<number, Facts>()
+  const facts = new Map<number, FileFacts>()
   /** Files that could become writable. */
   const candidates = new Map<number, FileState>()
   for (const [file, { lengthBytes }] of layout.contents.files.entries()) {
     const now = states[file]!
     if (now === null) continue
     const mark = saved?.marks[file] ?? null
-    const summary = await reader.about(file, false)
+    const summary = await reader.evidenceFor(file, false)
     const record = ledger.files[file]!
     const known = { record, lengthBytes, saved: mark, now, evidence: summary }
     const isSettled =
       (isWritable(record.role) && isUnchanged(mark, now)) || isUntouchedAdoption(known, options)
     const read = !isSettled && record.role !== 'published' && options.only?.(file) !== false
-    const evidence = read && summary.incomplete ? await reader.about(file, true) : summary
+    const evidence = read && summary.incomplete ? await reader.evidenceFor(file, true) : summary
     facts.set(file, {
       ...known,
       record: effectiveRecord(data, file, now, evidence),
@@ -249,7 +249,7 @@ async function gatherFacts(
 }
 
 /** Gives the role `created` to the `legacy` files in `facts` that an earlier version downloaded. */
-function resolveLegacyRoles(facts: Map<number, Facts>, history: LegacyHistory | null): void {
+function resolveLegacyRoles(facts: Map<number, FileFacts>, history: LegacyHistory | null): void {
   const legacy = [...facts]
     .filter(([, { record }]) => record.role === 'legacy')
     .map(([file, { now, evidence }]) => ({ file, now, evidence }))
@@ -264,13 +264,13 @@ function effectiveRecord(
   data: TorrentData,
   file: number,
   now: FileState,
-  evidence: Facts['evidence'],
-): Facts['record'] {
+  evidence: FileFacts['evidence'],
+): FileFacts['record'] {
   const { ledger, disk } = data
   const record = ledger.files[file]!
   if (record.role === 'legacy') return record
-  const joins = isWritable(record.role) || (evidence.incomplete && record.role !== 'published')
-  const mayHaveCoWriter = joins && !isUnchanged(data.saved?.marks[file] ?? null, now)
+  const joinsWriters = isWritable(record.role) || (evidence.incomplete && record.role !== 'published')
+  const mayHaveCoWriter = joinsWriters && !isUnchanged(data.saved?.marks[file] ?? null, now)
   const coWriter = mayHaveCoWriter ? disk.registry.coWriter(ledger, file, now) : undefined
   return coWriter === undefined ? record : { ...coWriter.files[file]!, dirty: true }
 }

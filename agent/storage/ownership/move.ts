@@ -24,8 +24,8 @@ import { type Inspection, inspect, recordVerdicts, type TorrentData } from './in
 import { fullPath, type Ledger, type Location } from '../guard/ledger.ts'
 import { isWritablePath, Paths } from '../guard/paths.ts'
 import { detach, forgetLostPieces } from './place.ts'
-import { parentsOf, sameEntry, type User } from '../guard/registry.ts'
-import { findUsers, handOver, isTorrentData, type KeptFile } from './release.ts'
+import { parentsOf, sameEntry, type FileUser } from '../guard/registry.ts'
+import { findUsers, transferOwnership, isTorrentData, type KeptFile } from './release.ts'
 import { copyFile, linkFile, recoverTransfers, renameFile, sameBytes } from '../guard/transfer.ts'
 
 /**
@@ -40,7 +40,7 @@ type Step = {
   readonly file: number
   readonly target: Location
   readonly action: 'retarget' | 'reuse' | 'move' | 'duplicate' | 'detach'
-  readonly users: readonly User[]
+  readonly users: readonly FileUser[]
   /** For `reuse`: the source is a download that no torrent needs any more, so it is deleted. */
   readonly isRedundant?: boolean
   /** For `duplicate`: why the source stays. */
@@ -132,7 +132,7 @@ async function relocate(
   await recordVerdicts(data, inspection)
   const saved = await forgetLostPieces(data, inspection)
   const marks = [...(saved?.marks ?? [])]
-  const unproven = new Set(saved?.unproven)
+  const unverified = new Set(saved?.unverified)
   const mover = new Mover(data, inspection, steps)
   try {
     for (const step of steps) {
@@ -141,13 +141,13 @@ async function relocate(
       const isTrusted = action !== 'detach' && isUnchanged(known ?? null, await fileAt(ledger.pathOf(file)))
       const copied = await mover.perform(step)
       if (isTrusted) marks[file] = await fileAt(ledger.pathOf(file))
-      if (copied && isComplete(data, inspection, file)) unproven.add(file)
+      if (copied && isComplete(data, inspection, file)) unverified.add(file)
     }
     await mover.finish()
   } finally {
     await recoverTransfers(ledger)
     await ledger.commit()
-    if (saved !== null) await data.save({ ...withVerifiedPieces(saved, inspection), marks, unproven })
+    if (saved !== null) await data.save({ ...withVerifiedPieces(saved, inspection), marks, unverified })
   }
   return mover.kept
 }
@@ -186,9 +186,9 @@ async function plan(
   const actionFor = async (file: number, target: Location): Promise<Step['action']> => {
     const [record, source] = [ledger.files[file]!, inspection.states[file]!]
     const [from, to] = [ledger.pathOf(file), fullPath(target)]
-    const there = await fileAt(to)
+    const existing = await fileAt(to)
     if (source === null) {
-      const isLost = inspection.verdicts[file] === 'missing' && there === null
+      const isLost = inspection.verdicts[file] === 'missing' && existing === null
       if (isLost && (await directoryId(record.root)) === null)
         throw failure(
           'ENOENT',
@@ -196,10 +196,10 @@ async function plan(
         )
       return 'retarget'
     }
-    const isAlias = there !== null && sameInode(source, there)
-    if (isAlias && source.symlink === there.symlink && (await sameEntry(from, to, source))) return 'retarget'
+    const isAlias = existing !== null && sameInode(source, existing)
+    if (isAlias && source.symlink === existing.symlink && (await sameEntry(from, to, source))) return 'retarget'
     if (!isTorrentData(data, inspection, file) && inspection.verdicts[file] !== 'changed') return 'detach'
-    if (isAlias || (there?.sizeBytes === source.sizeBytes && (await sameBytes(from, to, signal))))
+    if (isAlias || (existing?.sizeBytes === source.sizeBytes && (await sameBytes(from, to, signal))))
       return 'reuse'
     if (await exists(to))
       throw failure(
@@ -256,15 +256,15 @@ async function isRedundant(
   const { file, target } = step
   if (inspection.verdicts[file] !== 'created' || (await reasonToStay(data, paths, step)) !== null)
     return false
-  const there = await fileAt(fullPath(target))
-  if (there === null || (await paths.crossesLink(target))) return false
-  if (sameInode(inspection.states[file]!, there)) return true
+  const existing = await fileAt(fullPath(target))
+  if (existing === null || (await paths.crossesLink(target))) return false
+  if (sameInode(inspection.states[file]!, existing)) return true
   return data.disk.registry.ledgers
     .values()
     .some(({ files }) =>
       files.some(
         (record) =>
-          record.role === 'created' && record.id === there.id && fullPath(record) === fullPath(target),
+          record.role === 'created' && record.id === existing.id && fullPath(record) === fullPath(target),
       ),
     )
 }
@@ -296,7 +296,7 @@ async function checkSpace(
 const isComplete = ({ layout, ledger }: TorrentData, { have }: Inspection, file: number): boolean =>
   file !== ledger.partsFile && layout.piecesOf(file) !== null && layout.hasAllPieces(file, have)
 
-function hasDownloaded({ ledger, file }: User, state: FileState): boolean {
+function hasDownloaded({ ledger, file }: FileUser, state: FileState): boolean {
   const record = ledger.files[file]
   return record?.role === 'created' && hasId(state, record.id)
 }
@@ -344,7 +344,7 @@ class Mover {
       } else this.kept.push({ path, reason: 'duplicate' })
     } else {
       ledger.update(file, { role: 'none' })
-      await detach(this.data, this.inspection, file, await this.paths.vacant(file, target))
+      await detach(this.data, this.inspection, file, await this.paths.freePath(file, target))
       this.kept.push({ path, reason: 'modified' })
     }
     return false
@@ -363,7 +363,7 @@ class Mover {
     await ledger.flush()
     // Before the transfer, because after a crash this torrent may no longer know the source.
     if (action === 'duplicate' && record.role === 'created')
-      for (const heir of handOver(ledger, state, users)) await heir.flush()
+      for (const newOwner of transferOwnership(ledger, state, users)) await newOwner.flush()
     this.newParents.add(dirname(fullPath(target)))
     // A hard link to an incomplete file would let two torrents write to it without knowing of each other.
     const mayLink = isComplete(this.data, this.inspection, file)

@@ -16,8 +16,8 @@ import {
   stateOf,
 } from '../fs/file-state.ts'
 import { nameRulesAt } from '../fs/name-rules.ts'
-import { namesOf, numbered, spelledPaths } from '../fs/names.ts'
-import { DataUnavailable } from '../guard/errors.ts'
+import { namesOf, numbered, originalPaths } from '../fs/names.ts'
+import { DataUnavailableError } from '../guard/errors.ts'
 import { openChecked } from '../guard/guard.ts'
 import { type Inspection, type InspectOptions, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
 import { isWritable, type Location } from '../guard/ledger.ts'
@@ -64,7 +64,7 @@ export async function placeFiles(
     if (verdict === 'conflict') {
       data.signal.throwIfAborted()
       const before = ledger.pathOf(file)
-      const target = await paths.vacant(file, { root, path: ledger.files[file]!.path })
+      const target = await paths.freePath(file, { root, path: ledger.files[file]!.path })
       states[file] = await detach(data, inspection, file, target)
       options.onConflict?.(before, ledger.pathOf(file))
     } else if (isWritable(verdict) && file !== ledger.partsFile)
@@ -79,12 +79,12 @@ export async function placeFiles(
  * until peers have sent the hashes.
  */
 export async function awaitsHashes(
-  { layout, ledger, judge }: TorrentData,
+  { layout, ledger, verifier }: TorrentData,
   root: string,
   options: PlaceOptions,
 ): Promise<boolean> {
   const { contents } = layout
-  if (ledger.placed || options.published || judge.knowsAll()) return false
+  if (ledger.placed || options.published || verifier.hasAllHashes()) return false
   const paths = await defaultPaths(contents, root, options.names)
   ledger.propose(root, paths, 'none')
   return await exists(join(root, topOf(paths[0]!)))
@@ -96,7 +96,7 @@ export async function defaultPaths(
   root: string,
   names?: PlaceOptions['names'],
 ): Promise<string[]> {
-  const rules = await nameRulesAt(root, spelledPaths(contents))
+  const rules = await nameRulesAt(root, originalPaths(contents))
   return namesOf(contents, rules).map((path, file) => names?.get(file) ?? path.join(sep))
 }
 
@@ -147,16 +147,16 @@ async function withTakenPaths(
 }
 
 /** True if something is in the torrent's way and no piece shows that the existing files are its data. */
-function isUnrelated({ layout, judge }: TorrentData, { verdicts, verified }: Inspection): boolean {
+function isUnrelated({ layout, verifier }: TorrentData, { verdicts, verified }: Inspection): boolean {
   if (verified.size > 0) return false
   return verdicts.some((verdict, file) => {
     const pieces = verdict === 'adopted' ? layout.piecesOf(file) : null
-    return verdict === 'conflict' || (pieces !== null && judge.knows(pieces.first))
+    return verdict === 'conflict' || (pieces !== null && verifier.hasHash(pieces.first))
   })
 }
 
-const missingRoot = (root: string): DataUnavailable =>
-  new DataUnavailable(
+const missingRoot = (root: string): DataUnavailableError =>
+  new DataUnavailableError(
     `the directory ${root} is missing: is its disk connected? If the files are elsewhere now, move the torrent there`,
     [root],
   )
@@ -168,20 +168,20 @@ function requireData(
   options: PlaceOptions,
 ): void {
   const { published, recheck, isWanted } = options
-  const having = (wanted: string): number[] =>
+  const filesWithVerdict = (wanted: string): number[] =>
     [...verdicts.keys()].filter((file) => verdicts[file] === wanted)
   const describe = (files: readonly number[]): string =>
     ledger.pathOf(files[0]!) + (files.length > 1 ? ` and ${files.length - 1} more` : '')
-  const unavailable = (message: string, files: readonly number[]): DataUnavailable => {
+  const unavailable = (message: string, files: readonly number[]): DataUnavailableError => {
     const watched = files.slice(0, MAX_WATCHED_FILES)
     const paths = watched.map((file) => ledger.pathOf(file))
-    return new DataUnavailable(
+    return new DataUnavailableError(
       message,
       paths,
       watched.map((file) => states[file]!),
     )
   }
-  const missing = having('missing').filter((file) => published || (!recheck && isWanted?.(file) !== false))
+  const missing = filesWithVerdict('missing').filter((file) => published || (!recheck && isWanted?.(file) !== false))
   if (missing.length > 0) {
     const remedy = published ? '' : ', or verify the torrent to download them again'
     throw unavailable(
@@ -190,7 +190,7 @@ function requireData(
     )
   }
   // An unchanged file can fail because it shares a piece with the one that was edited.
-  const failing = having('changed')
+  const failing = filesWithVerdict('changed')
   const edited = failing.filter((file) => !sameSizeAndTime(saved?.marks[file] ?? null, states[file]!))
   const touched = failing.filter((file) => !isUnchanged(saved?.marks[file] ?? null, states[file]!))
   const changed = [edited, touched].find((files) => files.length > 0) ?? failing

@@ -4,7 +4,7 @@ import type { KeptFile } from '../../../wire/agent/control.ts'
 import type { FileState } from '../fs/file-state.ts'
 import type { Inspection, TorrentData } from './inspect.ts'
 import { isWritable, type Ledger } from '../guard/ledger.ts'
-import type { User } from '../guard/registry.ts'
+import type { FileUser } from '../guard/registry.ts'
 
 export type { KeptFile }
 
@@ -26,7 +26,7 @@ export function isTorrentData(
 export function findUsers(
   { ledger, disk }: TorrentData,
   { states }: Inspection,
-): Promise<Map<number, User[]>> {
+): Promise<Map<number, FileUser[]>> {
   const existing = new Map<number, FileState>()
   for (const [file, state] of states.entries())
     if (state !== null && file !== ledger.partsFile) existing.set(file, state)
@@ -37,14 +37,14 @@ export function findUsers(
  * Passes the ownership of a file that the agent created to the torrents that have adopted it, so that
  * removing the last of them frees the space. Returns the ledgers that the caller must commit.
  */
-export function handOver(ledger: Ledger, state: FileState, users: readonly User[]): Ledger[] {
-  const heirs = users.filter((user) => !user.symlink)
-  for (const { ledger: heir, file } of heirs) {
+export function transferOwnership(ledger: Ledger, state: FileState, users: readonly FileUser[]): Ledger[] {
+  const newOwners = users.filter((user) => !user.symlink)
+  for (const { ledger: newOwner, file } of newOwners) {
     // An inspection that is in progress would otherwise record the file as adopted.
-    heir.inherited.set(file, state)
-    if (heir.files[file]?.role === 'adopted')
-      heir.update(file, { role: 'created', id: state.id, inherited: true })
-    for (const directory of ledger.directories) heir.addDirectory(directory)
+    newOwner.inherited.set(file, state)
+    if (newOwner.files[file]?.role === 'adopted')
+      newOwner.update(file, { role: 'created', id: state.id, inherited: true })
+    for (const directory of ledger.directories) newOwner.addDirectory(directory)
   }
-  return heirs.map((heir) => heir.ledger)
+  return newOwners.map((newOwner) => newOwner.ledger)
 }

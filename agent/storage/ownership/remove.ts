@@ -7,7 +7,7 @@ import { inspect, type TorrentData } from './inspect.ts'
 import type { Ledger, Location } from '../guard/ledger.ts'
 import { deletePartsFile, Paths } from '../guard/paths.ts'
 import { defaultPaths, type PlaceOptions } from './place.ts'
-import { findUsers, handOver, isTorrentData, type KeptFile } from './release.ts'
+import { findUsers, transferOwnership, isTorrentData, type KeptFile } from './release.ts'
 import { recoverTransfers } from '../guard/transfer.ts'
 
 export type Deletion = {
@@ -41,7 +41,7 @@ export async function deleteFiles(
   const users = await findUsers(data, inspection)
   const paths = new Paths(ledger, disk.registry)
   const kept = ledger.placed ? await unreachableRoots(ledger) : []
-  const heirs = new Set<Ledger>()
+  const newOwners = new Set<Ledger>()
   const vacated: Location[] = []
   let [deleted, error] = [0, null as Error | null]
   for (const [file, state] of inspection.states.entries()) {
@@ -49,15 +49,15 @@ export async function deleteFiles(
     const [record, path] = [ledger.files[file]!, ledger.pathOf(file)]
     const created = inspection.verdicts[file] === 'created'
     // A failing piece that an adopted file shares with another file may be due to the user's own bytes.
-    const isProven =
+    const holdsTorrentData =
       isTorrentData(data, inspection, file) &&
       (inspection.verdicts[file] !== 'adopted' || data.layout.hasAllPieces(file, inspection.have))
-    const isDeletable = created || (options.adopted && mayDelete(file) && isProven)
+    const isDeletable = created || (options.adopted && mayDelete(file) && holdsTorrentData)
     // Deleting a symbolic link takes nothing from the torrents that use its target directly.
     const others = users.get(file)?.filter((user) => !state.symlink || user.symlink) ?? []
     if (others.length > 0) {
       kept.push({ path, reason: 'shared' })
-      if (created) for (const heir of handOver(ledger, state, others)) heirs.add(heir)
+      if (created) for (const newOwner of transferOwnership(ledger, state, others)) newOwners.add(newOwner)
     } else if (!isDeletable) kept.push({ path, reason: record.role === 'created' ? 'modified' : 'adopted' })
     else if (!(await paths.isInAllowedDirectory(record))) kept.push({ path, reason: 'outside' })
     else if (
@@ -75,7 +75,7 @@ export async function deleteFiles(
         error ??= failed as Error
       }
   }
-  for (const heir of heirs) await heir.commit()
+  for (const newOwner of newOwners) await newOwner.commit()
   await deletePartsFile(ledger)
   await paths.removeEmptyDirectories(vacated)
   return { deleted, kept, error }

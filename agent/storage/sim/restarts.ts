@@ -25,8 +25,8 @@ export const newStoragePaths = (): StoragePaths => {
 export type Opened = {
   readonly store: Store
   readonly disk: Disk
-  readonly heard: RecordedEvents
-  readonly hashed: number
+  readonly events: RecordedEvents
+  readonly hashedCount: number
 }
 
 /**
@@ -38,17 +38,17 @@ export async function begin(
   options: StoreOptions = {},
   disk = new Disk(),
 ): Promise<Opened> {
-  const heard = recordStoreEvents()
-  let hashed = 0
+  const events = recordStoreEvents()
+  let hashedCount = 0
   // The progress of a copy is in bytes, so its total is larger.
-  const progress = (_: number, total: number): unknown => total <= ALL && hashed++
-  const store = await openStore(CONTENTS, folder, disk, heard, {
+  const progress = (_: number, total: number): unknown => total <= ALL && hashedCount++
+  const store = await openStore(CONTENTS, folder, disk, events, {
     stateFile,
     ledger: await ledgerOf(stateFile),
     progress,
     ...options,
   })
-  return { store, disk, heard, hashed }
+  return { store, disk, events, hashedCount }
 }
 
 async function ledgerOf(stateFile: string): Promise<Ledger> {
@@ -78,13 +78,13 @@ export async function end({ store, disk }: Opened): Promise<void> {
   await disk.close()
 }
 
-export async function fetch({ store, disk, heard }: Opened, pieces: Iterable<number>): Promise<void> {
+export async function fetch({ store, disk, events }: Opened, pieces: Iterable<number>): Promise<void> {
   for (const piece of pieces) {
     const whole = BYTES.subarray(piece * PIECE, (piece + 1) * PIECE)
     for (let begin = 0; begin < whole.length; begin += BLOCK)
       await send(disk, store, piece, begin, whole.subarray(begin, begin + BLOCK))
     store.verify(piece)
-    assert.deepEqual(await heard.next('verified'), [piece, true, null])
+    assert.deepEqual(await events.next('verified'), [piece, true, null])
   }
 }
 
@@ -93,8 +93,8 @@ export const range = (from: number, to: number): number[] =>
 export const verifiedPieces = ({ store }: Opened): number[] =>
   range(0, ALL).filter((piece) => store.have[piece >> 3]! & (0x80 >> (piece & 7)))
 
-export async function whole(home: StoragePaths, options?: StoreOptions): Promise<void> {
-  const first = await begin(home, options)
+export async function whole(paths: StoragePaths, options?: StoreOptions): Promise<void> {
+  const first = await begin(paths, options)
   await fetch(first, range(0, ALL))
   await end(first)
 }

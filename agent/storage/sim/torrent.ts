@@ -95,13 +95,13 @@ export async function send(
   begin: number,
   bytes: Uint8Array,
 ): Promise<void> {
-  let at = store.place(piece, begin)
+  let at = store.offsetFor(piece, begin)
   while (at === -1) {
-    await new Promise<void>((resolve) => (disk.onRoom = resolve))
-    at = store.place(piece, begin)
+    await new Promise<void>((resolve) => (disk.onMemoryAvailable = resolve))
+    at = store.offsetFor(piece, begin)
   }
   disk.memory.set(bytes, at)
-  store.filled(piece, begin)
+  store.onBlockReceived(piece, begin)
 }
 
 export async function read(

@@ -23,9 +23,9 @@ export function allowedFastSet(
   piecesCount: number,
   sha1: (bytes: Uint8Array) => Uint8Array,
 ): number[] {
-  const four = parseIPv4(address)
+  const ipv4 = parseIPv4(address)
   const network =
-    four === null ? parseIPv6(address)?.subarray(0, 8) : Uint8Array.of(...four.subarray(0, 3), 0)
+    ipv4 === null ? parseIPv6(address)?.subarray(0, 8) : Uint8Array.of(...ipv4.subarray(0, 3), 0)
   if (network === undefined) return []
   const allowed = new Set<number>()
   const count = Math.min(ALLOWED_FAST_COUNT, piecesCount)
@@ -42,12 +42,12 @@ export function allowedFastSet(
 export function sendAllowedFast(t: Torrent, peer: Peer, effects: Effects): void {
   const { sha1 } = t.settings
   const infoHash = t.contents.infoHashV1 ?? t.contents.infoHashV2?.subarray(0, 20)
-  if (peer.gifts !== null || !peer.fast || sha1 === null || infoHash === undefined) return
-  peer.gifts = []
+  if (peer.allowedFastSent !== null || !peer.fast || sha1 === null || infoHash === undefined) return
+  peer.allowedFastSent = []
   if (peer.pieces >= ALLOWED_FAST_COUNT) return
   for (const piece of allowedFastSet(peer.address, infoHash, t.contents.piecesCount, sha1))
     if (hasBit(t.have, piece)) {
-      peer.gifts.push(piece)
+      peer.allowedFastSent.push(piece)
       effects.allowedFast(peer.number, piece)
     }
 }
@@ -56,7 +56,7 @@ export function sendAllowedFast(t: Torrent, peer: Peer, effects: Effects): void 
  * Records an allowed fast or suggest message. Returns false if it is invalid, redundant or over the limit.
  */
 export function recordHint(t: Torrent, peer: Peer, kind: 'suggest' | 'allowed-fast', piece: number): boolean {
-  const hints = kind === 'suggest' ? peer.suggested : peer.allowed
+  const hints = kind === 'suggest' ? peer.suggested : peer.allowedFastReceived
   if (!peer.fast || piece >= t.contents.piecesCount || hints.includes(piece)) return false
   if (hints.length >= MAX_HINTS) {
     if (kind === 'allowed-fast') return false
@@ -72,7 +72,7 @@ export function recordHint(t: Torrent, peer: Peer, kind: 'suggest' | 'allowed-fa
 export function suggestedBy(t: Torrent, peer: Peer): number {
   while (peer.suggested.length > 0) {
     const piece = peer.suggested.shift()!
-    if (t.picker.isOpen(piece) && (peer.bits === null || hasBit(peer.bits, piece))) return piece
+    if (t.picker.isStartable(piece) && (peer.bitfield === null || hasBit(peer.bitfield, piece))) return piece
   }
   return -1
 }

@@ -22,13 +22,13 @@ class Fixture {
   readonly torrent: Torrent
   /** The interested and not-interested messages sent, in order. */
   readonly interest: string[] = []
-  gives: (peer: PeerNumber, piece: number) => boolean = () => true
+  serves: (peer: PeerNumber, piece: number) => boolean = () => true
   /** Number of requests that the seeders have received. */
-  heard = 0
+  requestCount = 0
   private nowMs = 1000
   private pending: Request[] = []
   private readonly effects: Effects
-  private later: (() => void)[] = []
+  private deferred: (() => void)[] = []
 
   constructor(seeders: number) {
     const known: Partial<Effects> = {
@@ -38,36 +38,36 @@ class Fixture {
       },
       interested: () => this.interest.push('interested'),
       notInterested: () => this.interest.push('not interested'),
-      verify: (piece) => this.later.push(() => this.hear({ kind: 'verified', piece, ok: true, sums: null })),
+      verify: (piece) => this.deferred.push(() => this.handleEvent({ kind: 'verified', piece, ok: true, hashes: null })),
     }
     this.effects = new Proxy(known as Effects, {
       get: (target, name) => target[name as keyof Effects] ?? (() => {}),
     })
     this.torrent = newTorrent(contentsOf(PIECES, PIECE_BYTES), null, () => 0.5)
-    this.hear({ kind: 'buffers', pieces: 64 })
+    this.handleEvent({ kind: 'buffers', pieces: 64 })
     for (let peer = 1; peer <= seeders; peer++) this.join(peer)
   }
 
-  hear(event: Parameters<typeof step>[1]): void {
+  handleEvent(event: Parameters<typeof step>[1]): void {
     step(this.torrent, event, this.nowMs, this.effects)
   }
 
   join(peer: PeerNumber): void {
     const endpoint = { address: `10.0.0.${peer}`, port: 6881, incoming: false }
     const peerId = new Uint8Array(20).fill(peer)
-    this.hear({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
-    this.hear({ kind: 'have-all', peer })
-    this.hear({ kind: 'unchoke', peer })
+    this.handleEvent({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
+    this.handleEvent({ kind: 'have-all', peer })
+    this.handleEvent({ kind: 'unchoke', peer })
   }
 
   /** Rejects all pending requests, chokes and then unchokes, in the order that Transmission uses. */
   serveAgain(peer: PeerNumber, meanwhile: (peer: Peer) => void = () => {}): void {
-    const mine = this.pending.filter((one) => one[0] === peer)
+    const ofPeer = this.pending.filter((one) => one[0] === peer)
     this.pending = this.pending.filter((one) => one[0] !== peer)
-    for (const [, piece, begin, length] of mine) this.hear({ kind: 'reject', peer, piece, begin, length })
-    this.hear({ kind: 'choke', peer })
+    for (const [, piece, begin, length] of ofPeer) this.handleEvent({ kind: 'reject', peer, piece, begin, length })
+    this.handleEvent({ kind: 'choke', peer })
     meanwhile(this.torrent.peers.get(peer)!)
-    this.hear({ kind: 'unchoke', peer })
+    this.handleEvent({ kind: 'unchoke', peer })
   }
 
   /** Simulates `count` seconds. In each, the seeders respond until no requests are left. */
@@ -75,13 +75,13 @@ class Fixture {
     for (; count > 0; count--) {
       for (let next = this.pending.shift(); next !== undefined; next = this.pending.shift()) {
         const [peer, piece, begin, length] = next
-        this.heard++
-        this.hear({ kind: this.gives(peer, piece) ? 'block' : 'reject', peer, piece, begin, length })
-        for (const run of this.later.splice(0)) run()
-        assert.ok(this.heard < 1e5, 'requests to a rejecting peer never stop')
+        this.requestCount++
+        this.handleEvent({ kind: this.serves(peer, piece) ? 'block' : 'reject', peer, piece, begin, length })
+        for (const run of this.deferred.splice(0)) run()
+        assert.ok(this.requestCount < 1e5, 'requests to a rejecting peer never stop')
       }
       this.nowMs += 1000
-      this.hear({ kind: 'tick' })
+      this.handleEvent({ kind: 'tick' })
     }
   }
 
@@ -93,10 +93,10 @@ class Fixture {
 test('retries a piece that the only seeder rejected, and stays interested meanwhile', () => {
   const fixture = new Fixture(1)
   // Reject the piece that is requested first.
-  fixture.gives = (_, piece) => piece !== PIECES / 2
+  fixture.serves = (_, piece) => piece !== PIECES / 2
   fixture.seconds(5)
   assert.equal(fixture.missing, 1)
-  fixture.gives = () => true
+  fixture.serves = () => true
   fixture.seconds(9)
   assert.equal(fixture.missing, 0)
   assert.deepEqual(fixture.interest, ['interested', 'not interested'])
@@ -104,15 +104,15 @@ test('retries a piece that the only seeder rejected, and stays interested meanwh
 
 test('downloads the remaining pieces from a peer that lost half of them, without a ban or a request loop', () => {
   const fixture = new Fixture(1)
-  fixture.gives = (_, piece) => piece % 2 === 0
+  fixture.serves = (_, piece) => piece % 2 === 0
   fixture.seconds(60)
   assert.equal(fixture.missing, PIECES / 2)
   assert.equal(fixture.torrent.counts.banned, 0)
-  const requestsBefore = fixture.heard
+  const requestsBefore = fixture.requestCount
   fixture.seconds(1)
   assert.ok(
-    fixture.heard - requestsBefore <= (PIECES / 2) * BLOCKS,
-    `${fixture.heard - requestsBefore} requests in a second`,
+    fixture.requestCount - requestsBefore <= (PIECES / 2) * BLOCKS,
+    `${fixture.requestCount - requestsBefore} requests in a second`,
   )
 })
 
@@ -121,11 +121,11 @@ test('gets a rejected piece from another peer even if it was reserved for the fi
     const fixture = new Fixture(1)
     fixture.serveAgain(1, (peer) => {
       // A peer on parole gets exclusive pieces.
-      peer.parole = true
+      peer.onParole = true
     })
-    fixture.gives = (peer) => peer !== 1
+    fixture.serves = (peer) => peer !== 1
     fixture.seconds(1)
-    if (leaves) fixture.hear({ kind: 'disconnected', peer: 1 })
+    if (leaves) fixture.handleEvent({ kind: 'disconnected', peer: 1 })
     fixture.join(2)
     fixture.seconds(5)
     assert.equal(fixture.missing, 0, `leaves: ${leaves}`)
@@ -136,11 +136,11 @@ test('frees the buffers of partial pieces that no peer has any more', () => {
   const fixture = new Fixture(1)
   // The first peer sends one block of each odd piece and then leaves.
   const seen = new Set<number>()
-  fixture.gives = (_, piece) => piece % 2 === 1 && !seen.has(piece) && seen.add(piece).size > 0
+  fixture.serves = (_, piece) => piece % 2 === 1 && !seen.has(piece) && seen.add(piece).size > 0
   fixture.seconds(30)
-  fixture.hear({ kind: 'disconnected', peer: 1 })
+  fixture.handleEvent({ kind: 'disconnected', peer: 1 })
   fixture.join(2)
-  fixture.gives = (_, piece) => piece % 2 === 0
+  fixture.serves = (_, piece) => piece % 2 === 0
   fixture.seconds(60)
   assert.equal(fixture.missing, PIECES / 2)
 })
@@ -148,10 +148,10 @@ test('frees the buffers of partial pieces that no peer has any more', () => {
 test('restores the full pipeline after a peer rejects all requests, chokes and unchokes', () => {
   const fixture = new Fixture(1)
   fixture.serveAgain(1, (peer) => {
-    peer.proven = true
-    peer.depth = 200
+    peer.hasVerifiedPiece = true
+    peer.queueDepth = 200
   })
-  assert.equal(fixture.torrent.peers.get(1)!.asked, 200)
+  assert.equal(fixture.torrent.peers.get(1)!.outstanding, 200)
   fixture.serveAgain(1)
-  assert.equal(fixture.torrent.peers.get(1)!.asked, 200)
+  assert.equal(fixture.torrent.peers.get(1)!.outstanding, 200)
 })

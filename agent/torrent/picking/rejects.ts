@@ -17,26 +17,26 @@ const MAX_BACKOFF_MS = 64_000
 
 /** Handles a reject. Returns false if there was no such outstanding request. */
 export function onReject(t: Torrent, peer: Peer, piece: number, begin: number): boolean {
-  const partial = t.inFlight.of(piece)
+  const partial = t.inFlight.get(piece)
   const block = begin / BLOCK_BYTES
-  if (partial === null || !partial.isAsked(peer.number, block)) return false
-  peer.asked--
-  peer.refusals++
-  peer.hungry = true
-  partial.giveBack(peer.number, block)
+  if (partial === null || !partial.isRequestedFrom(peer.number, block)) return false
+  peer.outstanding--
+  peer.excessRejects++
+  peer.isStarved = true
+  partial.releaseRequest(peer.number, block)
   // Release the piece if it was reserved for this peer.
-  if (partial.only === peer.number) partial.only = 0
-  t.inFlight.list(partial)
-  if (peer.choking) forgetHint(peer.allowed, piece)
-  else if (!peer.saysMost && peer.asked >= QUEUE_FULL_THRESHOLD) peer.requestsMost = peer.asked
+  if (partial.exclusivePeer === peer.number) partial.exclusivePeer = 0
+  t.inFlight.updateOpen(partial)
+  if (peer.peerChoking) forgetHint(peer.allowedFastReceived, piece)
+  else if (!peer.sentReqq && peer.outstanding >= QUEUE_FULL_THRESHOLD) peer.maxRequests = peer.outstanding
   else if (removePeerPiece(t, peer, piece)) backOff(t, peer, piece)
   return true
 }
 
 function backOff(t: Torrent, peer: Peer, piece: number): void {
-  if (peer.refused.push(piece) > 1) return
-  peer.doubtMs = Math.min(Math.max(MIN_BACKOFF_MS, 2 * peer.doubtMs), MAX_BACKOFF_MS)
-  peer.doubtedMs = t.nowMs + peer.doubtMs
+  if (peer.rejectedPieces.push(piece) > 1) return
+  peer.rejectBackoffMs = Math.min(Math.max(MIN_BACKOFF_MS, 2 * peer.rejectBackoffMs), MAX_BACKOFF_MS)
+  peer.rejectedUntilMs = t.nowMs + peer.rejectBackoffMs
 }
 
 function forgetHint(hints: number[], piece: number): void {
@@ -46,7 +46,7 @@ function forgetHint(hints: number[], piece: number): void {
 
 /** Counts the peer's rejected pieces as available again. */
 export function restoreRejected(t: Torrent, peer: Peer): void {
-  for (const piece of peer.refused.splice(0)) addPeerPiece(t, peer, piece)
+  for (const piece of peer.rejectedPieces.splice(0)) addPeerPiece(t, peer, piece)
 }
 
 /**
@@ -54,12 +54,12 @@ export function restoreRejected(t: Torrent, peer: Peer): void {
  * may be worth new requests.
  */
 export function restoreRejectedIfDue(t: Torrent, peer: Peer): boolean {
-  const waits = peer.refusals > 0
-  peer.refusals = 0
-  if (t.nowMs < peer.doubtedMs) return waits
-  if (peer.refused.length === 0) {
-    if (t.nowMs >= peer.doubtedMs + peer.doubtMs) peer.doubtMs = 0
-    return waits
+  const shouldBackOff = peer.excessRejects > 0
+  peer.excessRejects = 0
+  if (t.nowMs < peer.rejectedUntilMs) return shouldBackOff
+  if (peer.rejectedPieces.length === 0) {
+    if (t.nowMs >= peer.rejectedUntilMs + peer.rejectBackoffMs) peer.rejectBackoffMs = 0
+    return shouldBackOff
   }
   restoreRejected(t, peer)
   return true

@@ -6,7 +6,7 @@ import { awaited, nextAhead } from './sequential.ts'
 import { BLOCK_BYTES, type PartialPiece } from '../state/partial-piece.ts'
 import type { Effects, PeerNumber } from '../state/events.ts'
 import { suggestedBy } from './fast.ts'
-import { canBegin, countOpen, has, mayJoin } from './interest.ts'
+import { canStart, countStartable, has, mayJoin } from './interest.ts'
 import type { Peer } from '../state/peer.ts'
 import { RARE } from '../state/picker.ts'
 import { needsOrder, nextInOrder, nextInRun } from './web-seed-ranges.ts'
@@ -23,8 +23,8 @@ const MAX_BATCH = 64
  * Pipeline limit, in pieces, for a peer that has not yet sent a verified piece. It bounds the waste from
  * corrupt data.
  */
-const UNPROVEN_PIECES = 2
-const MIN_UNPROVEN_BLOCKS = 64
+const PROBATION_PIECES = 2
+const MIN_PROBATION_BLOCKS = 64
 /** Once rejects exceed received blocks by this much, the peer gets no requests until the next tick. */
 const MAX_REJECTS = 256
 /** The maximum availability value, used to mean no rarity limit. */
@@ -48,65 +48,65 @@ const MIN_DUPLICATE_BUDGET = 8
 
 /** Refills the peer's request pipeline if enough of it is free. */
 export function fillPipeline(t: Torrent, peer: Peer, effects: Effects): void {
-  if (t.paused || t.diskFault !== null) return
-  if (peer.refusals >= MAX_REJECTS) return
-  if (peer.choking) {
-    if (peer.allowed.length > 0) requestAllowedFast(t, peer, effects)
+  if (t.paused || t.diskError !== null) return
+  if (peer.excessRejects >= MAX_REJECTS) return
+  if (peer.peerChoking) {
+    if (peer.allowedFastReceived.length > 0) requestAllowedFast(t, peer, effects)
     return
   }
   const limit = depthOf(t, peer)
-  let slots = limit - peer.asked
+  let slots = limit - peer.outstanding
   if (slots < Math.min(MAX_BATCH, Math.floor(limit * BATCH_SHARE) + 1)) return
-  if (peer.asked === 0) peer.movedMs = t.nowMs
+  if (peer.outstanding === 0) peer.lastProgressMs = t.nowMs
   if (peer.webSeed && needsOrder(t, peer)) {
-    peer.hungry = askInOrder(t, peer, slots, effects) > 0
+    peer.isStarved = requestInOrder(t, peer, slots, effects) > 0
     return
   }
   const rarity = peer.webSeed ? OWN_ONLY : rarityFor(t, peer)
   slots -= requestFromPartials(t, peer, slots, rarity, effects)
   if (slots > 0 && t.readers.size > 0) slots -= duplicateForReaders(t, peer, slots, effects)
-  while (slots > 0 && canBegin(t, peer)) {
-    if (t.inFlight.full && !evictStalledPiece(t, peer, effects)) break
+  while (slots > 0 && canStart(t, peer)) {
+    if (t.inFlight.isFull && !evictStalledPiece(t, peer, effects)) break
     const piece = nextOf(t, peer)
     if (piece < 0) break
     slots -= requestBlocks(t, peer, begin(t, peer, piece), slots, effects)
   }
   if (slots > 0 && rarity < COMMON) slots -= requestFromPartials(t, peer, slots, COMMON, effects)
   // An idle peer on parole that has no exclusive piece may join shared pieces.
-  for (let i = t.inFlight.open.length - 1; i >= 0 && peer.parole && peer.asked === 0; i--) {
+  for (let i = t.inFlight.open.length - 1; i >= 0 && peer.onParole && peer.outstanding === 0; i--) {
     const partial = t.inFlight.open[i]!
     if (has(peer, partial.piece)) slots -= requestBlocks(t, peer, partial, slots, effects)
   }
-  if (slots > 0 && t.picker.open === 0 && t.inFlight.open.length === 0)
+  if (slots > 0 && t.picker.startableCount === 0 && t.inFlight.open.length === 0)
     requestEndgame(t, peer, slots, effects)
-  peer.hungry = slots > 0
+  peer.isStarved = slots > 0
 }
 
 /** Requests pieces in the torrent's order. Returns the room that is left. */
-function askInOrder(t: Torrent, peer: Peer, slots: number, effects: Effects): number {
-  let left = slots
-  while (left > 0) {
+function requestInOrder(t: Torrent, peer: Peer, slots: number, effects: Effects): number {
+  let slotsLeft = slots
+  while (slotsLeft > 0) {
     const piece = nextInOrder(t, peer)
     if (piece < 0) break
-    const known = t.inFlight.of(piece)
-    if (known === null && t.inFlight.full && !evictStalledPiece(t, peer, effects)) break
+    const known = t.inFlight.get(piece)
+    if (known === null && t.inFlight.isFull && !evictStalledPiece(t, peer, effects)) break
     const partial = known ?? begin(t, peer, piece)
-    partial.by = peer.number
+    partial.startedBy = peer.number
     peer.lastPiece = piece
-    left -= requestBlocks(t, peer, partial, left, effects)
+    slotsLeft -= requestBlocks(t, peer, partial, slotsLeft, effects)
   }
-  return left
+  return slotsLeft
 }
 
 function depthOf(t: Torrent, peer: Peer): number {
   // During slow start, a peer gets an equal share of the buffers.
-  const releaseExclusivePieces = peer.starting
-    ? Math.max(MIN_SHARE, Math.floor(t.inFlight.room / t.peers.size))
-    : peer.depth
-  const limit = Math.min(peer.depth, peer.requestsMost, releaseExclusivePieces)
-  return peer.proven
+  const releaseExclusivePieces = peer.inSlowStart
+    ? Math.max(MIN_SHARE, Math.floor(t.inFlight.capacityBlocks / t.peers.size))
+    : peer.queueDepth
+  const limit = Math.min(peer.queueDepth, peer.maxRequests, releaseExclusivePieces)
+  return peer.hasVerifiedPiece
     ? limit
-    : Math.min(limit, Math.max(MIN_UNPROVEN_BLOCKS, UNPROVEN_PIECES * t.inFlight.blocks))
+    : Math.min(limit, Math.max(MIN_PROBATION_BLOCKS, PROBATION_PIECES * t.inFlight.blocksPerPiece))
 }
 
 /**
@@ -117,9 +117,9 @@ function requestFromPartials(t: Torrent, peer: Peer, slots: number, limit: numbe
   let count = 0
   for (let i = 0; i < t.inFlight.open.length && count < slots; ) {
     const partial = t.inFlight.open[i]!
-    const fits =
-      partial.by === peer.number || limit === COMMON || t.picker.availabilityOf(partial.piece) <= limit
-    if (fits && mayJoin(peer, partial) && !isInRun(t, peer, partial))
+    const isEligible =
+      partial.startedBy === peer.number || limit === COMMON || t.picker.availabilityOf(partial.piece) <= limit
+    if (isEligible && mayJoin(peer, partial) && !isInRun(t, peer, partial))
       count += requestBlocks(t, peer, partial, slots - count, effects)
     if (t.inFlight.open[i] === partial) i++
   }
@@ -128,11 +128,11 @@ function requestFromPartials(t: Torrent, peer: Peer, slots: number, limit: numbe
 
 /** A web seed is receiving the piece in a long response, and `peer` can begin another one instead. */
 function isInRun(t: Torrent, peer: Peer, partial: PartialPiece): boolean {
-  if (partial.by === peer.number) return false
-  const owner = t.peers.get(partial.by)
+  if (partial.startedBy === peer.number) return false
+  const owner = t.peers.get(partial.startedBy)
   if (owner === undefined || !owner.webSeed || owner.snubbed || owner.lastPiece !== partial.piece)
     return false
-  return has(owner, partial.piece) && t.readers.size === 0 && !t.inFlight.full && canBegin(t, peer)
+  return has(owner, partial.piece) && t.readers.size === 0 && !t.inFlight.isFull && canStart(t, peer)
 }
 
 /**
@@ -141,8 +141,8 @@ function isInRun(t: Torrent, peer: Peer, partial: PartialPiece): boolean {
  * leave.
  */
 function rarityFor(t: Torrent, peer: Peer): number {
-  if (!t.picker.hasRare || t.inFlight.full || t.readers.size > 0 || t.sequential !== null) return COMMON
-  const piece = canBegin(t, peer) ? t.picker.best(peer) : -1
+  if (!t.picker.hasRare || t.inFlight.isFull || t.readers.size > 0 || t.sequential !== null) return COMMON
+  const piece = canStart(t, peer) ? t.picker.pick(peer) : -1
   const rarity = piece < 0 ? COMMON : t.picker.availabilityOf(piece)
   return rarity < RARE ? rarity : COMMON
 }
@@ -151,7 +151,7 @@ function rarityFor(t: Torrent, peer: Peer): number {
 function nextOf(t: Torrent, peer: Peer): number {
   const ahead = t.readers.size > 0 || t.sequential !== null ? nextAhead(t, peer) : -1
   if (ahead >= 0) return ahead
-  const best = t.picker.best(peer)
+  const best = t.picker.pick(peer)
   if (peer.webSeed && best >= 0) return nextInRun(t, peer, best)
   const suggested = best >= 0 && peer.suggested.length > 0 ? suggestedBy(t, peer) : -1
   if (suggested < 0) return best
@@ -160,25 +160,25 @@ function nextOf(t: Torrent, peer: Peer): number {
 
 /** While choked, requests only pieces from the peer's allowed fast set (BEP 6). */
 function requestAllowedFast(t: Torrent, peer: Peer, effects: Effects): void {
-  let slots = Math.min(peer.depth, peer.requestsMost) - peer.asked
-  for (const piece of peer.allowed) {
+  let slots = Math.min(peer.queueDepth, peer.maxRequests) - peer.outstanding
+  for (const piece of peer.allowedFastReceived) {
     if (slots <= 0) return
     if (!has(peer, piece)) continue
-    const mayBegin = t.picker.isOpen(piece) && !t.inFlight.full
-    const partial = t.inFlight.of(piece) ?? (mayBegin ? begin(t, peer, piece) : null)
+    const mayBegin = t.picker.isStartable(piece) && !t.inFlight.isFull
+    const partial = t.inFlight.get(piece) ?? (mayBegin ? begin(t, peer, piece) : null)
     if (partial === null || partial.freeCount === 0 || !mayJoin(peer, partial)) continue
-    if (peer.asked === 0) peer.movedMs = t.nowMs
+    if (peer.outstanding === 0) peer.lastProgressMs = t.nowMs
     slots -= requestBlocks(t, peer, partial, slots, effects)
   }
 }
 
 function begin(t: Torrent, peer: Peer, piece: number): PartialPiece {
   t.picker.take(piece)
-  countOpen(t, piece, -1)
+  countStartable(t, piece, -1)
   const partial = t.inFlight.begin(piece, t.lengthOf(piece), t.nowMs)
-  partial.by = peer.number
+  partial.startedBy = peer.number
   peer.lastPiece = piece
-  if (peer.parole || t.isCase(piece)) partial.only = peer.number
+  if (peer.onParole || t.hasHashFailure(piece)) partial.exclusivePeer = peer.number
   return partial
 }
 
@@ -193,37 +193,37 @@ function requestBlocks(
   const count = Math.min(slots, partial.freeCount)
   if (peer.webSeed) partial.sortFree()
   for (let i = 0; i < count; i++) {
-    const block = partial.take(peer.number)
+    const block = partial.assignNext(peer.number)
     effects.request(peer.number, partial.piece, block * BLOCK_BYTES, partial.lengthOf(block))
   }
-  peer.asked += count
-  t.inFlight.list(partial)
+  peer.outstanding += count
+  t.inFlight.updateOpen(partial)
   return count
 }
 
 /** Endgame mode: sends a few duplicate requests for blocks that other peers are slow to deliver. */
 function requestEndgame(t: Torrent, peer: Peer, slots: number, effects: Effects): void {
-  if (t.nowMs < peer.raceMs || peer.asked >= MAX_DUPLICATES) return
-  const before = t.counts.raced
+  if (t.nowMs < peer.nextDuplicateMs || peer.outstanding >= MAX_DUPLICATES) return
+  const before = t.counts.duplicated
   const allowed =
-    MIN_DUPLICATE_BUDGET + DUPLICATE_SHARE * t.contents.piecesCount * t.inFlight.blocks - t.counts.raced
-  let left = Math.min(slots, MAX_DUPLICATES - peer.asked, allowed)
+    MIN_DUPLICATE_BUDGET + DUPLICATE_SHARE * t.contents.piecesCount * t.inFlight.blocksPerPiece - t.counts.duplicated
+  let slotsLeft = Math.min(slots, MAX_DUPLICATES - peer.outstanding, allowed)
   for (const partial of t.inFlight) {
-    if (left <= 0) break
+    if (slotsLeft <= 0) break
     if (!mayJoin(peer, partial)) continue
-    const count = duplicateBlocks(t, peer, partial, left, effects)
-    t.counts.raced += count
-    left -= count
+    const count = duplicateBlocks(t, peer, partial, slotsLeft, effects)
+    t.counts.duplicated += count
+    slotsLeft -= count
   }
   // Back off only if nothing was found.
-  if (t.counts.raced === before) peer.raceMs = t.nowMs + ENDGAME_RETRY_MS
+  if (t.counts.duplicated === before) peer.nextDuplicateMs = t.nowMs + ENDGAME_RETRY_MS
 }
 
 /** Sends duplicate requests for slow pieces that a reader is blocked on. Returns the number requested. */
 function duplicateForReaders(t: Torrent, peer: Peer, slots: number, effects: Effects): number {
   let count = 0
   for (const reader of t.readers.values()) {
-    const partial = t.inFlight.of(awaited(t, reader))
+    const partial = t.inFlight.get(awaited(t, reader))
     if (partial === null || partial.freeCount > 0 || !mayJoin(peer, partial)) continue
     count += duplicateBlocks(t, peer, partial, Math.min(slots, MAX_DUPLICATES) - count, effects)
   }
@@ -239,14 +239,14 @@ function duplicateBlocks(
 ): number {
   let count = 0
   for (let block = 0; block < partial.blocks && count < limit; block++) {
-    const holder = t.peers.get(partial.racedFor(block, peer.number))
+    const requestee = t.peers.get(partial.soleRequestee(block, peer.number))
     if (
-      holder === undefined ||
-      expectedWaitMs(t, holder) < ENDGAME_SPEEDUP * expectedWaitMs(t, peer) + ENDGAME_MARGIN_MS
+      requestee === undefined ||
+      expectedWaitMs(t, requestee) < ENDGAME_SPEEDUP * expectedWaitMs(t, peer) + ENDGAME_MARGIN_MS
     )
       continue
-    partial.race(block, peer.number)
-    peer.asked++
+    partial.addDuplicate(block, peer.number)
+    peer.outstanding++
     count++
     effects.request(peer.number, partial.piece, block * BLOCK_BYTES, partial.lengthOf(block))
   }
@@ -257,30 +257,30 @@ function duplicateBlocks(
  * Estimates the milliseconds until the peer delivers its outstanding requests. The result is at least the
  * time since its last block.
  */
-const expectedWaitMs = (t: Torrent, { asked, downRate, movedMs }: Peer): number =>
-  Math.max(asked === 0 ? 0 : t.nowMs - movedMs, downRate === 0 ? 0 : (asked * BLOCK_BYTES * 1000) / downRate)
+const expectedWaitMs = (t: Torrent, { outstanding, downRate, lastProgressMs }: Peer): number =>
+  Math.max(outstanding === 0 ? 0 : t.nowMs - lastProgressMs, downRate === 0 ? 0 : (outstanding * BLOCK_BYTES * 1000) / downRate)
 
 /** Refills the pipelines of starved peers after blocks or buffers became free. */
 export function fillStarvedPipelines(t: Torrent, effects: Effects): void {
-  for (const peer of t.peers.values()) if (peer.hungry) fillPipeline(t, peer, effects)
+  for (const peer of t.peers.values()) if (peer.isStarved) fillPipeline(t, peer, effects)
 }
 
 /** Handles a block that has been stored in its piece buffer. */
 export function receive(t: Torrent, peer: Peer, piece: number, begin: number, effects: Effects): void {
-  const partial = t.inFlight.of(piece)
+  const partial = t.inFlight.get(piece)
   const block = begin / BLOCK_BYTES
-  if (partial === null || !partial.isAsked(peer.number, block)) return
+  if (partial === null || !partial.isRequestedFrom(peer.number, block)) return
   const other = partial.receive(peer.number, block, t.nowMs)
   const length = partial.lengthOf(block)
-  peer.asked--
-  if (peer.refusals > 0) peer.refusals--
-  peer.movedMs = t.nowMs
+  peer.outstanding--
+  if (peer.excessRejects > 0) peer.excessRejects--
+  peer.lastProgressMs = t.nowMs
   peer.snubbed = false
   peer.downBytes += length
   t.downBytes += length
-  if (peer.starting) peer.depth++
+  if (peer.inSlowStart) peer.queueDepth++
   if (other !== 0) cancelRequest(t, other, piece, block, length, effects)
-  if (partial.got === partial.blocks) effects.verify(piece, t.isCase(piece))
+  if (partial.receivedCount === partial.blocks) effects.verify(piece, t.hasHashFailure(piece))
   fillPipeline(t, peer, effects)
 }
 
@@ -295,35 +295,35 @@ function cancelRequest(
 ): void {
   const peer = t.peers.get(number)
   if (peer === undefined) return
-  peer.asked--
-  peer.late++
+  peer.outstanding--
+  peer.canceledInFlight++
   effects.cancel(number, piece, block * BLOCK_BYTES, length)
 }
 
 /** Releases all of a peer's outstanding requests. Sends cancel messages if `effects` is given. */
 export function releaseRequests(t: Torrent, peer: Peer, effects: Effects | null): void {
   releaseExclusivePieces(t, peer)
-  if (peer.asked === 0) return
+  if (peer.outstanding === 0) return
   for (const partial of t.inFlight) {
     for (let block = 0; block < partial.blocks; block++) {
-      if (!partial.isAsked(peer.number, block)) continue
-      partial.giveBack(peer.number, block)
-      peer.late++
+      if (!partial.isRequestedFrom(peer.number, block)) continue
+      partial.releaseRequest(peer.number, block)
+      peer.canceledInFlight++
       effects?.cancel(peer.number, partial.piece, block * BLOCK_BYTES, partial.lengthOf(block))
     }
     // Release the piece if it was reserved for this peer.
-    if (partial.only === peer.number) partial.only = 0
-    t.inFlight.list(partial)
+    if (partial.exclusivePeer === peer.number) partial.exclusivePeer = 0
+    t.inFlight.updateOpen(partial)
   }
-  peer.asked = 0
+  peer.outstanding = 0
   t.freed = true
 }
 
 /** Opens the pieces reserved for this peer to all peers. */
 export function releaseExclusivePieces(t: Torrent, peer: Peer): void {
   for (const partial of t.inFlight.open)
-    if (partial.only === peer.number) {
-      partial.only = 0
+    if (partial.exclusivePeer === peer.number) {
+      partial.exclusivePeer = 0
       t.freed = true
     }
 }

@@ -32,7 +32,7 @@ function firstOpen(t: Torrent, peer: Peer, reader: Reader): number {
   advance(t, reader)
   const last = Math.min(reader.last, reader.first + READ_AHEAD_PIECES)
   for (let piece = reader.first; piece <= last; piece++)
-    if (t.picker.isOpen(piece) && (peer.bits === null || hasBit(peer.bits, piece))) return piece
+    if (t.picker.isStartable(piece) && (peer.bitfield === null || hasBit(peer.bitfield, piece))) return piece
   return -1
 }
 

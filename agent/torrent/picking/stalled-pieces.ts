@@ -13,8 +13,8 @@ const STALE_MS = 10_000
 
 /** The peer that was sending this piece cannot finish it: its buffer may be taken without the usual wait. */
 export function expire(t: Torrent, piece: number): void {
-  const partial = t.inFlight.of(piece)
-  if (partial !== null) partial.movedMs = t.nowMs - STALE_MS
+  const partial = t.inFlight.get(piece)
+  if (partial !== null) partial.lastProgressMs = t.nowMs - STALE_MS
 }
 
 /**
@@ -24,14 +24,14 @@ export function expire(t: Torrent, piece: number): void {
 export function evictStalledPiece(t: Torrent, peer: Peer, effects: Effects): boolean {
   let victim: PartialPiece | null = null
   for (const partial of t.inFlight.open) {
-    if (partial.freeCount + partial.got < partial.blocks || mayJoin(peer, partial)) continue
-    if (partial.got > 0 && t.nowMs - partial.movedMs < STALE_MS) continue
-    if (victim === null || partial.got < victim.got) victim = partial
+    if (partial.freeCount + partial.receivedCount < partial.blocks || mayJoin(peer, partial)) continue
+    if (partial.receivedCount > 0 && t.nowMs - partial.lastProgressMs < STALE_MS) continue
+    if (victim === null || partial.receivedCount < victim.receivedCount) victim = partial
   }
   if (victim === null) return false
   const { piece } = victim
   for (let block = 0; block < victim.blocks; block++)
-    if (victim.from[block] !== 0) t.wastedBytes += victim.lengthOf(block)
+    if (victim.receivedFrom[block] !== 0) t.wastedBytes += victim.lengthOf(block)
   t.inFlight.end(victim)
   effects.discard(piece)
   reopen(t, piece)

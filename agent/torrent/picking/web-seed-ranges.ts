@@ -2,29 +2,29 @@
 // that one HTTP response covers many pieces.
 
 import type { PartialPiece } from '../state/partial-piece.ts'
-import { canBegin, has } from './interest.ts'
+import { canStart, has } from './interest.ts'
 import type { Peer } from '../state/peer.ts'
 import type { Torrent } from '../state/torrent.ts'
 
 /** The next piece of the web seed's run, or the start of a new run. `best` is the picker's own choice. */
 export function nextInRun(t: Torrent, peer: Peer, best: number): number {
   const priority = t.priorities?.[best]
-  const fits = (piece: number): boolean =>
+  const isEligible = (piece: number): boolean =>
     piece >= 0 &&
     piece < t.contents.piecesCount &&
-    t.picker.isOpen(piece) &&
+    t.picker.isStartable(piece) &&
     has(peer, piece) &&
     t.priorities?.[piece] === priority
-  if (peer.lastPiece >= 0 && fits(peer.lastPiece + 1)) return peer.lastPiece + 1
+  if (peer.lastPiece >= 0 && isEligible(peer.lastPiece + 1)) return peer.lastPiece + 1
   let first = best
-  while (fits(first - 1)) first--
+  while (isEligible(first - 1)) first--
   // Starting right behind another web seed would cut its run short.
-  const before = first > 0 ? t.inFlight.of(first - 1) : null
-  return before !== null && before.by !== peer.number && t.peers.get(before.by)?.webSeed ? best : first
+  const before = first > 0 ? t.inFlight.get(first - 1) : null
+  return before !== null && before.startedBy !== peer.number && t.peers.get(before.startedBy)?.webSeed ? best : first
 }
 
 /** No block of this partial piece is requested from any peer. */
-const isAbandoned = (begun: PartialPiece): boolean => begun.freeCount + begun.got === begun.blocks
+const isAbandoned = (partial: PartialPiece): boolean => partial.freeCount + partial.receivedCount === partial.blocks
 
 /**
  * Whether the web seed must get its pieces from `nextInOrder`. A new one also does while there are abandoned
@@ -42,16 +42,16 @@ export function nextInOrder(t: Torrent, peer: Peer): number {
   const start = Math.max(0, peer.lastPiece)
   const distance = (piece: number): number => (piece - start + piecesCount) % piecesCount
   let nearest = piecesCount
-  for (const begun of t.inFlight.open) {
-    const mayContinue = begun.by === peer.number || isAbandoned(begun)
-    if (mayContinue && has(peer, begun.piece) && (begun.only === 0 || begun.only === peer.number))
-      nearest = Math.min(nearest, distance(begun.piece))
+  for (const partial of t.inFlight.open) {
+    const mayContinue = partial.startedBy === peer.number || isAbandoned(partial)
+    if (mayContinue && has(peer, partial.piece) && (partial.exclusivePeer === 0 || partial.exclusivePeer === peer.number))
+      nearest = Math.min(nearest, distance(partial.piece))
   }
   // With all buffers in use, an idle web seed must finish an abandoned piece instead.
-  const mayBegin = canBegin(t, peer) && !(t.inFlight.full && peer.asked === 0 && nearest < piecesCount)
+  const mayBegin = canStart(t, peer) && !(t.inFlight.isFull && peer.outstanding === 0 && nearest < piecesCount)
   for (let step = 0; mayBegin && step < nearest; step++) {
     const piece = (start + step) % piecesCount
-    if (t.picker.isOpen(piece) && has(peer, piece)) return piece
+    if (t.picker.isStartable(piece) && has(peer, piece)) return piece
   }
   return nearest < piecesCount ? (start + nearest) % piecesCount : -1
 }

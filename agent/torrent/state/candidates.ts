@@ -43,17 +43,17 @@ type CandidateEntry = Candidate & {
   failures: number
   /** Earliest time for the next connection attempt. */
   notBeforeMs: number
-  dialling: boolean
+  dialing: boolean
   /** Number of the connected peer, or 0 if not connected. */
   peer: PeerNumber
   /** True if the peer was a seeder when last seen, which makes it useless to another seeder. */
   seeder: boolean
   /** The peer that reported this address by PEX (BEP 11), or 0. */
-  readonly teller: PeerNumber
+  readonly pexSource: PeerNumber
 }
 
 /** Counts of a peer's PEX entries: still in the list, unreachable and reachable. */
-type PexStats = { kept: number; wrong: number; right: number }
+type PexStats = { stored: number; unreachable: number; connected: number }
 
 type Connected = Candidate & { readonly number: PeerNumber }
 
@@ -67,7 +67,7 @@ export class Candidates {
   private readonly ports = new Map<string, number>()
   private readonly pexStats = new Map<PeerNumber, PexStats>()
   /** Number of connection attempts in progress. */
-  dialling = 0
+  dialing = 0
 
   constructor(isPrivate: boolean) {
     this.isPrivate = isPrivate
@@ -81,7 +81,7 @@ export class Candidates {
    * Adds an address. `teller` is the peer that reported it by PEX. Returns false if a rule or limit rejects
    * it.
    */
-  add({ address, port }: Candidate, source: Source, seeder = false, teller: PeerNumber = 0): boolean {
+  add({ address, port }: Candidate, source: Source, seeder = false, pexSource: PeerNumber = 0): boolean {
     // Earlier versions stored pinned peers with any port of five digits.
     if (port === 0 || port > 65_535 || this.banned.has(address)) return false
     if (!mayUse(source, this.isPrivate)) return false
@@ -93,25 +93,25 @@ export class Candidates {
       return true
     }
     if (TRUST[source] <= TRUST.dht && (this.ports.get(address) ?? 0) >= MAX_PORTS_PER_ADDRESS) return false
-    if (teller !== 0 && !this.trustsPexFrom(teller)) return false
+    if (pexSource !== 0 && !this.trustsPexFrom(pexSource)) return false
     if (this.known.size >= MAX_KNOWN && !this.evictOne(TRUST[source])) return false
-    const none = { failures: 0, notBeforeMs: 0, dialling: false, peer: 0 }
-    this.known.set(keyOf(address, port), { address, port, source, seeder, teller, ...none })
+    const none = { failures: 0, notBeforeMs: 0, dialing: false, peer: 0 }
+    this.known.set(keyOf(address, port), { address, port, source, seeder, pexSource, ...none })
     this.ports.set(address, 1 + (this.ports.get(address) ?? 0))
-    const pexStats = this.pexStats.get(teller)
-    if (pexStats !== undefined) pexStats.kept++
+    const pexStats = this.pexStats.get(pexSource)
+    if (pexStats !== undefined) pexStats.stored++
     return true
   }
 
   /** Takes over the list from the metadata phase, except for sources that a private torrent may not use. */
   inherit(from: Candidates): void {
-    for (const [key, one] of from.known) {
-      if (!mayUse(one.source, this.isPrivate)) continue
-      this.known.set(key, one)
-      this.ports.set(one.address, 1 + (this.ports.get(one.address) ?? 0))
-      this.dialling += Number(one.dialling)
+    for (const [key, entry] of from.known) {
+      if (!mayUse(entry.source, this.isPrivate)) continue
+      this.known.set(key, entry)
+      this.ports.set(entry.address, 1 + (this.ports.get(entry.address) ?? 0))
+      this.dialing += Number(entry.dialing)
     }
-    for (const [teller, pexStats] of from.pexStats) this.pexStats.set(teller, pexStats)
+    for (const [pexSource, pexStats] of from.pexStats) this.pexStats.set(pexSource, pexStats)
     for (const address of from.banned) this.banned.add(address)
   }
 
@@ -119,22 +119,22 @@ export class Candidates {
     return this.known.has(keyOf(address, port))
   }
 
-  private trustsPexFrom(teller: PeerNumber): boolean {
-    let pexStats = this.pexStats.get(teller)
-    if (pexStats === undefined) this.pexStats.set(teller, (pexStats = { kept: 0, wrong: 0, right: 0 }))
+  private trustsPexFrom(pexSource: PeerNumber): boolean {
+    let pexStats = this.pexStats.get(pexSource)
+    if (pexStats === undefined) this.pexStats.set(pexSource, (pexStats = { stored: 0, unreachable: 0, connected: 0 }))
     return (
-      pexStats.kept < MAX_PEX_ENTRIES_PER_PEER &&
-      (pexStats.right > 0 || pexStats.wrong < MAX_UNREACHABLE_PEX_ENTRIES)
+      pexStats.stored < MAX_PEX_ENTRIES_PER_PEER &&
+      (pexStats.connected > 0 || pexStats.unreachable < MAX_UNREACHABLE_PEX_ENTRIES)
     )
   }
 
-  private drop(one: CandidateEntry): void {
-    this.known.delete(keyOf(one.address, one.port))
-    const ports = this.ports.get(one.address)! - 1
-    if (ports === 0) this.ports.delete(one.address)
-    else this.ports.set(one.address, ports)
-    const pexStats = this.pexStats.get(one.teller)
-    if (pexStats !== undefined) pexStats.kept--
+  private drop(entry: CandidateEntry): void {
+    this.known.delete(keyOf(entry.address, entry.port))
+    const ports = this.ports.get(entry.address)! - 1
+    if (ports === 0) this.ports.delete(entry.address)
+    else this.ports.set(entry.address, ports)
+    const pexStats = this.pexStats.get(entry.pexSource)
+    if (pexStats !== undefined) pexStats.stored--
   }
 
   /**
@@ -143,10 +143,10 @@ export class Candidates {
    */
   private evictOne(trust: number): boolean {
     let worst: CandidateEntry | null = null
-    for (const one of this.known.values()) {
-      if (one.peer !== 0 || one.dialling) continue
-      if (TRUST[one.source] > trust || (TRUST[one.source] === trust && one.failures === 0)) continue
-      if (worst === null || one.failures > worst.failures) worst = one
+    for (const entry of this.known.values()) {
+      if (entry.peer !== 0 || entry.dialing) continue
+      if (TRUST[entry.source] > trust || (TRUST[entry.source] === trust && entry.failures === 0)) continue
+      if (worst === null || entry.failures > worst.failures) worst = entry
     }
     if (worst !== null) this.drop(worst)
     return worst !== null
@@ -157,99 +157,99 @@ export class Candidates {
    * seeders.
    */
   next(nowMs: number, forSeeder: boolean): Candidate | null {
-    if (this.dialling >= MAX_DIALING) return null
+    if (this.dialing >= MAX_DIALING) return null
     let best: CandidateEntry | null = null
-    for (const one of this.known.values()) {
-      if (one.peer !== 0 || one.dialling || one.notBeforeMs > nowMs || (forSeeder && one.seeder)) continue
-      if (best === null || score(one) > score(best)) best = one
+    for (const entry of this.known.values()) {
+      if (entry.peer !== 0 || entry.dialing || entry.notBeforeMs > nowMs || (forSeeder && entry.seeder)) continue
+      if (best === null || score(entry) > score(best)) best = entry
     }
     if (best === null) return null
-    best.dialling = true
-    this.dialling++
+    best.dialing = true
+    this.dialing++
     return best
   }
 
-  private dialled(one: CandidateEntry): void {
-    if (one.dialling) this.dialling--
-    one.dialling = false
+  private endDial(entry: CandidateEntry): void {
+    if (entry.dialing) this.dialing--
+    entry.dialing = false
   }
 
   unreachable(address: string, port: number, nowMs: number): void {
-    const one = this.known.get(keyOf(address, port))
-    if (one === undefined) return
-    this.dialled(one)
-    one.failures++
-    one.notBeforeMs = nowMs + Math.min(RETRY_FIRST_MS * 2 ** (one.failures - 1), MAX_RETRY_MS)
-    const pexStats = this.pexStats.get(one.teller)
+    const entry = this.known.get(keyOf(address, port))
+    if (entry === undefined) return
+    this.endDial(entry)
+    entry.failures++
+    entry.notBeforeMs = nowMs + Math.min(RETRY_FIRST_MS * 2 ** (entry.failures - 1), MAX_RETRY_MS)
+    const pexStats = this.pexStats.get(entry.pexSource)
     if (
       pexStats !== undefined &&
-      one.failures === 1 &&
-      ++pexStats.wrong === MAX_UNREACHABLE_PEX_ENTRIES &&
-      pexStats.right === 0
+      entry.failures === 1 &&
+      ++pexStats.unreachable === MAX_UNREACHABLE_PEX_ENTRIES &&
+      pexStats.connected === 0
     )
-      this.dropPexEntriesFrom(one.teller)
-    else if (one.failures >= MAX_FAILURES && one.source !== 'manual' && this.known.size > MIN_KNOWN)
-      this.drop(one)
+      this.dropPexEntriesFrom(entry.pexSource)
+    else if (entry.failures >= MAX_FAILURES && entry.source !== 'manual' && this.known.size > MIN_KNOWN)
+      this.drop(entry)
   }
 
-  private dropPexEntriesFrom(teller: PeerNumber): void {
-    for (const one of this.known.values())
-      if (one.teller === teller && one.source === 'pex' && one.peer === 0 && !one.dialling) this.drop(one)
+  private dropPexEntriesFrom(pexSource: PeerNumber): void {
+    for (const entry of this.known.values())
+      if (entry.pexSource === pexSource && entry.source === 'pex' && entry.peer === 0 && !entry.dialing) this.drop(entry)
   }
 
   /** Records a completed handshake with the peer that listens at this address. */
   connected(address: string, port: number, peer: PeerNumber): void {
-    const one = this.known.get(keyOf(address, port))
-    if (one === undefined) return
-    this.dialled(one)
-    one.peer = peer
-    one.failures = 0
-    const pexStats = this.pexStats.get(one.teller)
-    if (pexStats !== undefined) pexStats.right++
+    const entry = this.known.get(keyOf(address, port))
+    if (entry === undefined) return
+    this.endDial(entry)
+    entry.peer = peer
+    entry.failures = 0
+    const pexStats = this.pexStats.get(entry.pexSource)
+    if (pexStats !== undefined) pexStats.connected++
   }
 
   /** Forgets the PEX statistics of a disconnected peer. */
-  left(teller: PeerNumber): void {
-    this.pexStats.delete(teller)
+  forgetPexStats(pexSource: PeerNumber): void {
+    this.pexStats.delete(pexSource)
   }
 
   /** Records a disconnect. A `useless` peer gets the same backoff as an unreachable one. */
   disconnected(peer: Connected, seeder: boolean, useless: boolean, nowMs: number): void {
     const { address, port } = peer
-    const one = this.known.get(keyOf(address, port))
-    if (one === undefined || one.peer !== peer.number) return
-    one.peer = 0
-    one.seeder = seeder
+    const entry = this.known.get(keyOf(address, port))
+    if (entry === undefined || entry.peer !== peer.number) return
+    entry.peer = 0
+    entry.seeder = seeder
     if (useless) this.unreachable(address, port, nowMs)
-    else one.notBeforeMs = nowMs + RECONNECT_MS
+    else entry.notBeforeMs = nowMs + RECONNECT_MS
   }
 
   /** Clears the backoff of peers with at most one failure. Called when pieces are wanted again. */
-  recall(): void {
-    for (const one of this.known.values())
-      if (one.failures <= 1 && one.notBeforeMs !== Number.POSITIVE_INFINITY) one.notBeforeMs = 0
+  resetBackoff(): void {
+    for (const entry of this.known.values())
+      if (entry.failures <= 1 && entry.notBeforeMs !== Number.POSITIVE_INFINITY) entry.notBeforeMs = 0
   }
 
   /** Marks an address as our own, so that it is never dialed. */
-  forget(address: string, port: number): void {
-    const one = this.known.get(keyOf(address, port))
-    if (one === undefined) return
-    this.dialled(one)
-    one.failures = 0
-    one.notBeforeMs = Number.POSITIVE_INFINITY
+  markAsSelf(address: string, port: number): void {
+    const entry = this.known.get(keyOf(address, port))
+    if (entry === undefined) return
+    this.endDial(entry)
+    entry.failures = 0
+    entry.notBeforeMs = Number.POSITIVE_INFINITY
   }
 
   ban(address: string): void {
     if (this.banned.size >= MAX_BANNED) this.banned.delete(this.banned.values().next().value!)
     this.banned.add(address)
-    for (const one of this.known.values())
-      if (one.address === address) {
-        this.dialled(one)
-        this.drop(one)
+    for (const entry of this.known.values())
+      if (entry.address === address) {
+        this.endDial(entry)
+        this.drop(entry)
       }
   }
 
-  pardon(address: string): void {
+  unban(address: string): void {
     this.banned.delete(address)
   }
 
@@ -259,8 +259,8 @@ export class Candidates {
 
   /** Yields the addresses worth saving for the next start: those without a current failure. */
   *[Symbol.iterator](): Iterator<Candidate> {
-    for (const one of this.known.values()) if (one.failures === 0) yield one
+    for (const entry of this.known.values()) if (entry.failures === 0) yield entry
   }
 }
 
-const score = (one: CandidateEntry): number => TRUST[one.source] - 2 * one.failures - (one.seeder ? 0.5 : 0)
+const score = (entry: CandidateEntry): number => TRUST[entry.source] - 2 * entry.failures - (entry.seeder ? 0.5 : 0)

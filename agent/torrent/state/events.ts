@@ -66,14 +66,14 @@ export type TorrentEvent =
   /** A batch of blocks has left the peer's upload queue, either sent or cancelled. */
   | { kind: 'served'; peer: PeerNumber; blocks: number; bytes: number }
   /** An unrequested block was received and discarded. */
-  | { kind: 'unasked'; peer: PeerNumber; bytes: number }
+  | { kind: 'unrequested-block'; peer: PeerNumber; bytes: number }
   /** A block failed its own Merkle hash (BEP 52), which identifies the sender with certainty. */
   | { kind: 'bad-block'; peer: PeerNumber; piece: number; begin: number }
   /**
    * The correct block hashes of a failed piece, in the format of `sums` in `verified`. It may cover only the
    * first blocks.
    */
-  | { kind: 'right-sums'; piece: number; sums: Uint8Array }
+  | { kind: 'block-hashes'; piece: number; hashes: Uint8Array }
   /** The peer sent hashes (BEP 52) that do not match the file's Merkle root. */
   | { kind: 'bad-hashes'; peer: PeerNumber }
   /**
@@ -87,7 +87,7 @@ export type TorrentEvent =
   | {
       kind: 'extended-handshake'
       peer: PeerNumber
-      requestsMost: number
+      maxRequests: number
       listenPort: number
       uploadOnly: boolean
       pex: boolean
@@ -100,7 +100,7 @@ export type TorrentEvent =
    * `sums` holds the concatenated 20-byte SHA-1 hashes of the blocks for smart ban, if the piece failed or
    * they were requested.
    */
-  | { kind: 'verified'; piece: number; ok: boolean; sums: Uint8Array | null }
+  | { kind: 'verified'; piece: number; ok: boolean; hashes: Uint8Array | null }
   /** From resume data: a bitfield of the blocks that are already in the piece's buffer, high bit first. */
   | { kind: 'partial'; piece: number; blocks: Uint8Array }
   /** A piece that we had is missing or corrupt on disk and must be downloaded again. */
@@ -114,7 +114,7 @@ export type TorrentEvent =
   /** Sets file priorities: 0 skip, 1 low, 2 normal, 3 high. Null means normal for all files. */
   | { kind: 'wanted'; files: readonly number[] | null }
   /** Switches between sequential and rarest-first piece selection. */
-  | { kind: 'sequential'; on: boolean }
+  | { kind: 'sequential'; events: boolean }
   /** A streaming reader wants this range of pieces first. `last < first` removes the reader. */
   | { kind: 'read'; reader: number; first: number; last: number }
   /** Sets the rank of all current and future peers at an address. */
@@ -131,15 +131,15 @@ export type Effects = {
   interested(peer: PeerNumber): void
   notInterested(peer: PeerNumber): void
   /** Sends the first message after the handshake: bitfield, have-all or have-none. */
-  greet(peer: PeerNumber): void
+  sendBitfield(peer: PeerNumber): void
   /** Sends `have`. `soon` is true if the peer lacks the piece. Otherwise it can wait for the next message. */
-  have(peer: PeerNumber, piece: number, soon: boolean): void
+  have(peer: PeerNumber, piece: number, urgent: boolean): void
   request(peer: PeerNumber, piece: number, begin: number, length: number): void
   cancel(peer: PeerNumber, piece: number, begin: number, length: number): void
   /** Uploads a block from the cache or disk, subject to rate limits. */
   serve(peer: PeerNumber, piece: number, begin: number, length: number): void
   /** Cancels a `serve` that is still queued. With the fast extension the request is then rejected (BEP 6). */
-  withdraw(peer: PeerNumber, piece: number, begin: number, length: number): void
+  cancelUpload(peer: PeerNumber, piece: number, begin: number, length: number): void
   reject(peer: PeerNumber, piece: number, begin: number, length: number): void
   /** Hashes a complete piece buffer and writes it to disk if the hash matches. */
   verify(piece: number, withHashes: boolean): void
@@ -152,7 +152,7 @@ export type Effects = {
   /** Sends a PEX message (BEP 11). */
   pex(peer: PeerNumber, added: readonly PexPeer[], dropped: readonly Candidate[]): void
   /** A web seed has sent wrong bytes of this piece. Shells without web seeds omit it. */
-  wrongPiece?(peer: PeerNumber, piece: number): void
+  onCorruptPiece?(peer: PeerNumber, piece: number): void
   connect(candidate: Candidate): void
   disconnect(peer: PeerNumber, reason: string): void
   /** Called when all wanted pieces have been written. */

@@ -16,10 +16,10 @@ export class InFlight {
    */
   private slotOf: Uint16Array | null = null
   private slots: PartialPiece[] = []
-  private idle: number[] = []
+  private freeSlots: number[] = []
   private readonly piecesCount: number
   /** Blocks per piece. The last piece may have fewer. */
-  readonly blocks: number
+  readonly blocksPerPiece: number
   /** Partial pieces that have unrequested blocks. */
   readonly open: PartialPiece[] = []
   /** Number of pieces being downloaded or verified. */
@@ -27,76 +27,76 @@ export class InFlight {
 
   constructor(piecesCount: number, pieceLengthBytes: number) {
     this.piecesCount = piecesCount
-    this.blocks = Math.ceil(pieceLengthBytes / BLOCK_BYTES)
+    this.blocksPerPiece = Math.ceil(pieceLengthBytes / BLOCK_BYTES)
   }
 
   /** Sets the number of buffers. Pieces already in flight beyond that number are still finished. */
-  lend(buffers: number): void {
+  setCapacity(buffers: number): void {
     this.capacity = Math.min(buffers, MAX_IN_FLIGHT)
   }
 
   /** Total capacity of the buffers, in blocks. */
-  get room(): number {
-    return this.capacity * this.blocks
+  get capacityBlocks(): number {
+    return this.capacity * this.blocksPerPiece
   }
 
-  get full(): boolean {
+  get isFull(): boolean {
     return this.count >= this.capacity
   }
 
-  of(piece: number): PartialPiece | null {
+  get(piece: number): PartialPiece | null {
     const slot = this.slotOf?.[piece] ?? 0
     return slot === 0 ? null : this.slots[slot - 1]!
   }
 
   begin(piece: number, lengthBytes: number, nowMs: number): PartialPiece {
-    const slot = this.idle.pop() ?? this.slots.push(new PartialPiece(this.blocks)) - 1
+    const slot = this.freeSlots.pop() ?? this.slots.push(new PartialPiece(this.blocksPerPiece)) - 1
     const partial = this.slots[slot]!
     this.slotOf ??= new Uint16Array(this.piecesCount)
     this.slotOf[piece] = slot + 1
     this.count++
     partial.begin(piece, lengthBytes, nowMs)
-    this.list(partial)
+    this.updateOpen(partial)
     return partial
   }
 
   end(partial: PartialPiece): void {
-    this.unlist(partial)
-    this.idle.push(this.slotOf![partial.piece]! - 1)
+    this.removeFromOpen(partial)
+    this.freeSlots.push(this.slotOf![partial.piece]! - 1)
     this.slotOf![partial.piece] = 0
     this.count--
     partial.piece = -1
   }
 
   /** Frees the tables if no piece is in flight. */
-  rest(): void {
+  releaseIfIdle(): void {
     if (this.count > 0) return
     this.slotOf = null
     this.slots = []
-    this.idle = []
+    this.freeSlots = []
   }
 
   /** Updates the piece's membership in `open` after its free blocks have changed. */
-  list(partial: PartialPiece): void {
-    if (partial.freeCount === 0) this.unlist(partial)
-    else if (partial.place < 0) partial.place = this.open.push(partial) - 1
+  updateOpen(partial: PartialPiece): void {
+    if (partial.freeCount === 0) this.removeFromOpen(partial)
+    else if (partial.openIndex < 0) partial.openIndex = this.open.push(partial) - 1
   }
 
   /** Discards the blocks that the peer contributed to incomplete pieces. */
-  forget(peer: PeerNumber): void {
+  discardBlocksFrom(peer: PeerNumber): void {
     for (const partial of this)
-      if (partial.got < partial.blocks) {
-        partial.forget(peer)
-        this.list(partial)
+      if (partial.receivedCount < partial.blocks) {
+        partial.discardBlocksFrom(peer)
+        this.updateOpen(partial)
       }
   }
 
-  private unlist(partial: PartialPiece): void {
-    if (partial.place < 0) return
+  private removeFromOpen(partial: PartialPiece): void {
+    if (partial.openIndex < 0) return
     // Preserve the order, so that older pieces are finished first.
-    this.open.splice(partial.place, 1)
-    for (let i = partial.place; i < this.open.length; i++) this.open[i]!.place = i
-    partial.place = -1
+    this.open.splice(partial.openIndex, 1)
+    for (let i = partial.openIndex; i < this.open.length; i++) this.open[i]!.openIndex = i
+    partial.openIndex = -1
   }
 
   /** Yields all pieces in flight, including those being verified. */

@@ -11,11 +11,11 @@ test('a block requested from two peers is freed when both give it back, in eithe
   ]) {
     const partial = new PartialPiece(4)
     partial.begin(0, 4 * BLOCK_BYTES, 0)
-    const block = partial.take(1)
-    partial.race(block, 2)
-    assert.equal(partial.giveBack(order[0]!, block), false)
+    const block = partial.assignNext(1)
+    partial.addDuplicate(block, 2)
+    assert.equal(partial.releaseRequest(order[0]!, block), false)
     assert.equal(partial.freeCount, 3)
-    assert.equal(partial.giveBack(order[1]!, block), true)
+    assert.equal(partial.releaseRequest(order[1]!, block), true)
     assert.equal(partial.freeCount, 4)
   }
 })

@@ -13,7 +13,7 @@ export class PartialPiece {
   lengthBytes = 0
   blocks = 0
   /** Number of blocks received. */
-  got = 0
+  receivedCount = 0
   /** Stack of unrequested blocks. The first `freeCount` entries are valid. */
   private free: Uint32Array
   freeCount = 0
@@ -21,34 +21,34 @@ export class PartialPiece {
   private requestedFrom: Uint32Array
   private duplicateFrom: Uint32Array
   /** Per block: the peer that sent it, or 0 if it is missing. */
-  from: Uint32Array
+  receivedFrom: Uint32Array
   /** The first peer that a block of this piece was requested from. */
-  by: PeerNumber = 0
+  startedBy: PeerNumber = 0
   /** If not 0, the only peer that blocks may be requested from. */
-  only: PeerNumber = 0
+  exclusivePeer: PeerNumber = 0
   /** Time of the last received block, or of the start. */
-  movedMs = 0
+  lastProgressMs = 0
   /** Index in the torrent's list of pieces with free blocks, or -1 if this piece has none. */
-  place = -1
+  openIndex = -1
 
   constructor(blocks: number) {
     this.free = new Uint32Array(blocks)
     this.requestedFrom = new Uint32Array(blocks)
     this.duplicateFrom = new Uint32Array(blocks)
-    this.from = new Uint32Array(blocks)
+    this.receivedFrom = new Uint32Array(blocks)
   }
 
   begin(piece: number, lengthBytes: number, nowMs: number): void {
     this.piece = piece
     this.lengthBytes = lengthBytes
     this.blocks = Math.ceil(lengthBytes / BLOCK_BYTES)
-    this.got = 0
-    this.by = 0
-    this.only = 0
-    this.movedMs = nowMs
+    this.receivedCount = 0
+    this.startedBy = 0
+    this.exclusivePeer = 0
+    this.lastProgressMs = nowMs
     this.requestedFrom.fill(0)
     this.duplicateFrom.fill(0)
-    this.from.fill(0)
+    this.receivedFrom.fill(0)
     this.freeCount = this.blocks
     // Fill the stack in reverse, so that the first block is taken first.
     for (let i = 0; i < this.blocks; i++) this.free[i] = this.blocks - 1 - i
@@ -59,8 +59,8 @@ export class PartialPiece {
     this.freeCount = 0
     for (let block = this.blocks - 1; block >= 0; block--)
       if (has(block)) {
-        this.from[block] = FROM_DISK
-        this.got++
+        this.receivedFrom[block] = FROM_DISK
+        this.receivedCount++
       } else this.free[this.freeCount++] = block
   }
 
@@ -74,7 +74,7 @@ export class PartialPiece {
   }
 
   /** Assigns the next free block to the peer and returns it. */
-  take(peer: PeerNumber): number {
+  assignNext(peer: PeerNumber): number {
     const block = this.free[--this.freeCount]!
     this.requestedFrom[block] = peer
     return block
@@ -86,7 +86,7 @@ export class PartialPiece {
    */
   expects(peer: PeerNumber, begin: number, length: number): 0 | 1 | 2 {
     const block = begin / BLOCK_BYTES
-    if (block >= this.blocks || this.from[block] !== 0 || length !== this.lengthOf(block)) return 0
+    if (block >= this.blocks || this.receivedFrom[block] !== 0 || length !== this.lengthOf(block)) return 0
     return this.requestedFrom[block] === peer ? 1 : this.duplicateFrom[block] === peer ? 2 : 0
   }
 
@@ -95,36 +95,36 @@ export class PartialPiece {
     const other = this.requestedFrom[block] === peer ? this.duplicateFrom[block]! : this.requestedFrom[block]!
     this.requestedFrom[block] = 0
     this.duplicateFrom[block] = 0
-    this.from[block] = peer
-    this.got++
-    this.movedMs = nowMs
+    this.receivedFrom[block] = peer
+    this.receivedCount++
+    this.lastProgressMs = nowMs
     return other
   }
 
   /** Drops the peer's request for the block. Returns true if the block is now free. */
-  giveBack(peer: PeerNumber, block: number): boolean {
+  releaseRequest(peer: PeerNumber, block: number): boolean {
     if (this.duplicateFrom[block] === peer) this.duplicateFrom[block] = 0
     else if (this.requestedFrom[block] === peer) {
       // A duplicate request is not promoted, because its data is already going to a staging buffer.
       this.requestedFrom[block] = 0
     } else return false
-    if (this.requestedFrom[block] !== 0 || this.duplicateFrom[block] !== 0 || this.from[block] !== 0)
+    if (this.requestedFrom[block] !== 0 || this.duplicateFrom[block] !== 0 || this.receivedFrom[block] !== 0)
       return false
     this.free[this.freeCount++] = block
     return true
   }
 
   /** True if the peer has an outstanding request for the block. */
-  isAsked(peer: PeerNumber, block: number): boolean {
+  isRequestedFrom(peer: PeerNumber, block: number): boolean {
     return this.requestedFrom[block] === peer || this.duplicateFrom[block] === peer
   }
 
   /** Marks the blocks that the peer sent as missing. Must not be called while the piece is being verified. */
-  forget(peer: PeerNumber): void {
+  discardBlocksFrom(peer: PeerNumber): void {
     for (let block = 0; block < this.blocks; block++)
-      if (this.from[block] === peer) {
-        this.from[block] = 0
-        this.got--
+      if (this.receivedFrom[block] === peer) {
+        this.receivedFrom[block] = 0
+        this.receivedCount--
         this.free[this.freeCount++] = block
       }
   }
@@ -133,12 +133,12 @@ export class PartialPiece {
    * Returns the peer with the only request for the block, or 0 if there is no such peer or it is `peer`
    * itself.
    */
-  racedFor(block: number, peer: PeerNumber): PeerNumber {
-    const holder = this.from[block] === 0 && this.duplicateFrom[block] === 0 ? this.requestedFrom[block]! : 0
-    return holder === peer ? 0 : holder
+  soleRequestee(block: number, peer: PeerNumber): PeerNumber {
+    const requestee = this.receivedFrom[block] === 0 && this.duplicateFrom[block] === 0 ? this.requestedFrom[block]! : 0
+    return requestee === peer ? 0 : requestee
   }
 
-  race(block: number, peer: PeerNumber): void {
+  addDuplicate(block: number, peer: PeerNumber): void {
     this.duplicateFrom[block] = peer
   }
 }

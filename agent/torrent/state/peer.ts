@@ -22,22 +22,22 @@ export class Peer {
    * The peer's bitfield, or null if it has all pieces. `said` is true once its bitfield, have-all or
    * have-none has arrived.
    */
-  bits: Uint8Array | null
-  said = false
+  bitfield: Uint8Array | null
+  sentBitfield = false
   pieces = 0
   /** Number of pieces that the peer has and we want. For a seeder, use the picker's counts instead. */
-  wanted = 0
+  wantedPieces = 0
   /** Number of those pieces that can be started now. */
-  open = 0
+  startablePieces = 0
 
   /** True if the peer is choking us. */
-  choking = true
+  peerChoking = true
   /** True if we are choking the peer. */
-  choked = true
+  amChoking = true
   /** True if the peer is interested in us. */
-  interested = false
+  peerInterested = false
   /** True if we have told the peer that we are interested. */
-  interesting = false
+  amInterested = false
   /** True if the peer is upload-only (BEP 21). */
   uploadOnly = false
 
@@ -48,63 +48,63 @@ export class Peer {
   lastPiece = -1
 
   /** Number of outstanding requests. */
-  asked = 0
+  outstanding = 0
   /** Target number of outstanding requests (pipeline depth). */
-  depth = INITIAL_DEPTH
-  requestsMost = DEFAULT_PEER_REQQ
+  queueDepth = INITIAL_DEPTH
+  maxRequests = DEFAULT_PEER_REQQ
   /** True if the peer has sent `reqq`. */
-  saysMost = false
+  sentReqq = false
   /** True during slow start, when the depth grows with each block. */
-  starting = true
+  inSlowStart = true
   /** True if the pipeline had space but there was nothing to request. */
-  hungry = false
+  isStarved = false
   /** Earliest time for sending it duplicate requests for other peers' blocks. */
-  raceMs = 0
+  nextDuplicateMs = 0
   /** Time of the last block, or of the first request after an idle period. */
-  movedMs: number
+  lastProgressMs: number
   /** Number of cancelled blocks that may still arrive because they were in transit. */
-  late = 0
+  canceledInFlight = 0
   /** True if the peer's requests timed out. It then gets one request at a time. */
   snubbed = false
 
   /** The allowed fast set that we granted (BEP 6), or null if not yet computed. */
-  gifts: number[] | null = null
+  allowedFastSent: number[] | null = null
   /** The allowed fast set that the peer granted us (BEP 6). */
-  readonly allowed: number[] = []
+  readonly allowedFastReceived: number[] = []
   /**
    * Pieces that the peer rejected. They count as unavailable until `doubtedMs`, and `doubtMs` is the current
    * backoff.
    */
-  readonly refused: number[] = []
-  doubtedMs = 0
-  doubtMs = 0
+  readonly rejectedPieces: number[] = []
+  rejectedUntilMs = 0
+  rejectBackoffMs = 0
   /** Rejects minus received blocks since the last tick. */
-  refusals = 0
+  excessRejects = 0
   readonly suggested: number[] = []
 
   /** True if the peer supports PEX (BEP 11). The next message is due at `tellMs`. */
-  takesPeers = false
-  tellMs = 0
+  supportsPex = false
+  nextPexMs = 0
   /** Time of the peer's last PEX message. */
-  heardMs = Number.NEGATIVE_INFINITY
+  lastPexMs = Number.NEGATIVE_INFINITY
   /** The peers that we have sent to it by PEX. */
-  readonly told = new Map<PeerNumber, Candidate>()
+  readonly pexSent = new Map<PeerNumber, Candidate>()
 
   /** An older duplicate connection to the same peer until one is closed, or 0. */
-  twin: PeerNumber = 0
+  duplicateOf: PeerNumber = 0
   /** User-assigned priority. */
   rank: Rank = 'normal'
   /** True once a piece that it sent alone has verified, which allows a deeper pipeline. */
-  proven = false
+  hasVerifiedPiece = false
   /** True if it contributed to a corrupt piece. It then downloads only pieces of its own. */
-  parole = false
+  onParole = false
   /** Number of unrequested blocks received. */
-  unasked = 0
+  unrequestedBlocks = 0
   /** Flood cost of its messages in the current choking round (agent/torrent/smart-ban.ts). */
-  nuisance = 0
+  floodCost = 0
 
   /** Number of blocks queued for upload to the peer. */
-  serving = 0
+  queuedUploads = 0
 
   downBytes = 0
   upBytes = 0
@@ -112,12 +112,12 @@ export class Peer {
   downRate = 0
   upRate = 0
   /** `downBytes` and `upBytes` at the last measurement. */
-  downMark = 0
-  upMark = 0
+  lastDownBytes = 0
+  lastUpBytes = 0
   /** Choker state: the byte count at the last round, the smoothed rate and the resulting score. */
-  roundMark = 0
+  lastRoundBytes = 0
   roundRate = 0
-  merit = 0
+  chokeScore = 0
 
   constructor(info: PeerInfo, piecesCount: number, nowMs: number) {
     this.number = info.peer
@@ -127,7 +127,7 @@ export class Peer {
     this.peerId = String.fromCharCode(...info.peerId)
     this.fast = info.fast
     this.connectedMs = nowMs
-    this.movedMs = nowMs
-    this.bits = new Uint8Array(bytesOfBits(piecesCount))
+    this.lastProgressMs = nowMs
+    this.bitfield = new Uint8Array(bytesOfBits(piecesCount))
   }
 }

@@ -24,28 +24,28 @@ const MAX_SAMPLE = 64
 const OPEN = 0
 /** Piece state: being downloaded or verified. */
 const TAKEN = 1
-const HAD = 2
+const COMPLETE = 2
 
 /** A peer's pieces. `bits` is null if it has all of them. */
-export type Holder = { readonly bits: Uint8Array | null }
+export type PieceSource = { readonly bitfield: Uint8Array | null }
 
 type Tables = {
   readonly state: Uint8Array
   readonly priority: Uint8Array
   readonly availability: Uint16Array
   /** Each piece's index in its bucket. */
-  readonly place: Uint32Array
+  readonly indexInBucket: Uint32Array
   readonly buckets: number[][]
   /** Number of bucketed pieces per priority. */
-  readonly filled: number[]
+  readonly countByPriority: number[]
 }
 
 export class Picker {
   readonly count: number
   /** Number of wanted pieces that we lack, including partial ones. */
-  missing = 0
+  missingCount = 0
   /** Number of wanted pieces that are neither complete nor started. */
-  open = 0
+  startableCount = 0
   private readonly random: () => number
   private readonly have: Uint8Array
   /** Null while nothing is wanted. */
@@ -58,58 +58,58 @@ export class Picker {
     this.random = random
   }
 
-  get awake(): boolean {
+  get isActive(): boolean {
     return this.tables !== null
   }
 
   /**
    * Rebuilds the tables with new priorities. Availability is reset, so the caller must replay it with `seen`.
    */
-  wake(priorities: Uint8Array | null): void {
+  activate(priorities: Uint8Array | null): void {
     const { count } = this
-    this.missing = 0
-    this.open = 0
+    this.missingCount = 0
+    this.startableCount = 0
     const tables = {
       state: new Uint8Array(count),
       priority: priorities?.slice() ?? new Uint8Array(count).fill(NORMAL),
       availability: new Uint16Array(count),
-      place: new Uint32Array(count),
+      indexInBucket: new Uint32Array(count),
       buckets: Array.from({ length: HIGH * BUCKETS_PER_PRIORITY }, () => []),
-      filled: [0, 0, 0, 0],
+      countByPriority: [0, 0, 0, 0],
     }
     this.tables = tables
     for (let piece = 0; piece < count; piece++)
-      if (hasBit(this.have, piece)) tables.state[piece] = HAD
+      if (hasBit(this.have, piece)) tables.state[piece] = COMPLETE
       else if (tables.priority[piece] !== 0) {
-        this.missing++
+        this.missingCount++
         this.insert(tables, piece)
       }
   }
 
   /** Frees the tables once nothing is missing. */
-  sleep(): void {
+  deactivate(): void {
     this.tables = null
   }
 
   /** True if the piece is wanted and not complete. */
   wants(piece: number): boolean {
     const t = this.tables
-    return t !== null && t.state[piece] !== HAD && t.priority[piece] !== 0
+    return t !== null && t.state[piece] !== COMPLETE && t.priority[piece] !== 0
   }
 
   /** True if the piece is wanted and can be started now. */
-  isOpen(piece: number): boolean {
+  isStartable(piece: number): boolean {
     const t = this.tables
     return t !== null && t.state[piece] === OPEN && t.priority[piece] !== 0
   }
 
   /** Adjusts a piece's availability by +1 or -1. Seeders are not counted. */
-  seen(piece: number, by: number): void {
+  addAvailability(piece: number, delta: number): void {
     const t = this.tables
     if (t === null) return
-    const listed = this.isOpen(piece)
+    const listed = this.isStartable(piece)
     if (listed) this.remove(t, piece)
-    t.availability[piece]! += by
+    t.availability[piece]! += delta
     if (listed) this.insert(t, piece)
   }
 
@@ -121,27 +121,27 @@ export class Picker {
   /** True if a rare piece can be started. */
   get hasRare(): boolean {
     const t = this.tables
-    if (t === null || this.open === 0) return false
+    if (t === null || this.startableCount === 0) return false
     for (let first = 0; first < t.buckets.length; first += BUCKETS_PER_PRIORITY)
       for (let bucket = first; bucket < first + RARE; bucket++) if (t.buckets[bucket]!.length > 0) return true
     return false
   }
 
   /** Returns the best piece to start with this peer, or -1. It stays available until `take` is called. */
-  best(holder: Holder): number {
+  pick(source: PieceSource): number {
     const t = this.tables
-    if (t === null || this.open === 0) return -1
+    if (t === null || this.startableCount === 0) return -1
     let scansLeft = MAX_SCAN
     for (let priority = HIGH; priority > 0; priority--) {
-      if (t.filled[priority] === 0) continue
+      if (t.countByPriority[priority] === 0) continue
       const first = (HIGH - priority) * BUCKETS_PER_PRIORITY
       for (let bucket = first; bucket < first + BUCKETS_PER_PRIORITY; bucket++) {
         const pieces = t.buckets[bucket]!
         const from = pieces.length > 1 ? Math.floor(this.random() * pieces.length) : 0
         for (let i = 0; i < pieces.length; i++) {
           const piece = pieces[from + i < pieces.length ? from + i : from + i - pieces.length]!
-          if (holder.bits === null || hasBit(holder.bits, piece)) return piece
-          if (--scansLeft === 0) return this.search(t, holder.bits)
+          if (source.bitfield === null || hasBit(source.bitfield, piece)) return piece
+          if (--scansLeft === 0) return this.pickFromSample(t, source.bitfield)
         }
       }
     }
@@ -152,18 +152,18 @@ export class Picker {
    * Fallback for a peer without rare pieces: returns the best of a sample of its pieces, from a random
    * offset.
    */
-  private search(t: Tables, bits: Uint8Array): number {
+  private pickFromSample(t: Tables, bits: Uint8Array): number {
     const bytes = bytesOfBits(this.count)
     const from = Math.floor(this.random() * bytes)
     let best = -1
-    let left = MAX_SAMPLE
-    for (let i = 0; i < bytes && left > 0; i++) {
+    let samplesLeft = MAX_SAMPLE
+    for (let i = 0; i < bytes && samplesLeft > 0; i++) {
       const byte = from + i < bytes ? from + i : from + i - bytes
       if ((bits[byte]! & ~this.have[byte]!) === 0) continue
       for (let piece = byte * 8; piece < Math.min(byte * 8 + 8, this.count); piece++) {
-        if (!hasBit(bits, piece) || !this.isOpen(piece)) continue
+        if (!hasBit(bits, piece) || !this.isStartable(piece)) continue
         if (best < 0 || bucketOf(t, piece) < bucketOf(t, best)) best = piece
-        left--
+        samplesLeft--
       }
     }
     return best
@@ -177,10 +177,10 @@ export class Picker {
   }
 
   /** Makes a discarded or lost piece available again. */
-  giveBack(piece: number): void {
+  release(piece: number): void {
     const t = this.tables
     if (t === null) return
-    if (t.state[piece] === HAD && t.priority[piece] !== 0) this.missing++
+    if (t.state[piece] === COMPLETE && t.priority[piece] !== 0) this.missingCount++
     t.state[piece] = OPEN
     if (t.priority[piece] !== 0) this.insert(t, piece)
   }
@@ -189,25 +189,25 @@ export class Picker {
   finish(piece: number): void {
     const t = this.tables
     if (t === null) return
-    t.state[piece] = HAD
-    if (t.priority[piece] !== 0) this.missing--
+    t.state[piece] = COMPLETE
+    if (t.priority[piece] !== 0) this.missingCount--
   }
 
   private insert(t: Tables, piece: number): void {
-    t.place[piece] = t.buckets[bucketOf(t, piece)]!.push(piece) - 1
-    t.filled[t.priority[piece]!]!++
-    this.open++
+    t.indexInBucket[piece] = t.buckets[bucketOf(t, piece)]!.push(piece) - 1
+    t.countByPriority[t.priority[piece]!]!++
+    this.startableCount++
   }
 
   private remove(t: Tables, piece: number): void {
     const pieces = t.buckets[bucketOf(t, piece)]!
     const last = pieces.pop()!
     if (last !== piece) {
-      pieces[t.place[piece]!] = last
-      t.place[last] = t.place[piece]!
+      pieces[t.indexInBucket[piece]!] = last
+      t.indexInBucket[last] = t.indexInBucket[piece]!
     }
-    t.filled[t.priority[piece]!]!--
-    this.open--
+    t.countByPriority[t.priority[piece]!]!--
+    this.startableCount--
   }
 }
 

@@ -39,43 +39,43 @@ const known = new Map([[latin1(largeRoot), large]])
 test("returns each piece's Merkle root, and the file's root for a single-piece file", () => {
   const roots = new PieceRoots(contents, known, hash)
   assert(roots.complete)
-  assert.deepEqual(roots.of(0), { root: smallRoot, width: 2 })
-  assert.deepEqual(roots.of(1 + 7)?.root, sha256('piece 7'))
-  assert.deepEqual(roots.of(1 + PIECES + 1299)?.root, sha256('piece 1299'))
+  assert.deepEqual(roots.get(0), { root: smallRoot, width: 2 })
+  assert.deepEqual(roots.get(1 + 7)?.root, sha256('piece 7'))
+  assert.deepEqual(roots.get(1 + PIECES + 1299)?.root, sha256('piece 1299'))
 })
 
 test('requests missing piece layers and accepts only hashes that verify', () => {
   const server = new PieceRoots(contents, known, hash)
   const roots = new PieceRoots(contents, new Map([[latin1(largeRoot), large.subarray(32)]]), hash)
-  assert.equal(roots.of(1), null)
-  assert.notEqual(roots.of(0), null)
-  const requests = roots.wanted(100)
+  assert.equal(roots.get(1), null)
+  assert.notEqual(roots.get(0), null)
+  const requests = roots.missingRequests(100)
   assert.deepEqual(
     requests.map(({ index, length }) => [index, length]),
     [0, 512, 1024].map((index) => [index, 512]),
   )
-  assert.equal(roots.wanted(2).length, 2)
+  assert.equal(roots.missingRequests(2).length, 2)
   for (const request of requests) {
-    const hashes = server.answer(request)!
+    const hashes = server.hashesFor(request)!
     const tampered = Uint8Array.from(hashes)
     tampered[NODE_BYTES]! ^= 1
-    assert(!roots.take(request, tampered))
-    assert(!roots.take({ ...request, length: 256 }, hashes))
+    assert(!roots.addHashes(request, tampered))
+    assert(!roots.addHashes({ ...request, length: 256 }, hashes))
     assert(!roots.complete)
-    assert(roots.take(request, hashes))
-    assert(roots.take(request, hashes), 'receiving the same hashes twice is harmless')
+    assert(roots.addHashes(request, hashes))
+    assert(roots.addHashes(request, hashes), 'receiving the same hashes twice is harmless')
   }
   assert(roots.complete)
   assert.deepEqual(roots.asPieceLayers(), new Map([[latin1(largeRoot), Uint8Array.from(large)]]))
-  assert.deepEqual(roots.of(PIECES)?.root, Uint8Array.from(sha256('piece 1299')))
+  assert.deepEqual(roots.get(PIECES)?.root, Uint8Array.from(sha256('piece 1299')))
 })
 
 test('rejects requests for hashes that it does not have', () => {
   const server = new PieceRoots(contents, known, hash)
-  const [good] = new PieceRoots(contents, new Map(), hash).wanted(1)
-  assert.notEqual(server.answer(good!), null)
-  assert.equal(server.answer({ ...good!, baseLayer: 0 }), null)
-  assert.equal(server.answer({ ...good!, piecesRoot: smallRoot }), null)
-  assert.equal(server.answer({ ...good!, index: 2 ** 31 }), null)
-  assert.equal(new PieceRoots(contents, new Map(), hash).answer(good!), null)
+  const [request] = new PieceRoots(contents, new Map(), hash).missingRequests(1)
+  assert.notEqual(server.hashesFor(request!), null)
+  assert.equal(server.hashesFor({ ...request!, baseLayer: 0 }), null)
+  assert.equal(server.hashesFor({ ...request!, piecesRoot: smallRoot }), null)
+  assert.equal(server.hashesFor({ ...request!, index: 2 ** 31 }), null)
+  assert.equal(new PieceRoots(contents, new Map(), hash).hashesFor(request!), null)
 })

@@ -13,7 +13,7 @@ import {
   layersFrom,
   merkleRoot,
   NODE_BYTES,
-  provenBy,
+  verifyProof,
   unclesOf,
   widthOf,
 } from '../../../wire/bittorrent/merkle.ts'
@@ -42,7 +42,7 @@ export class PieceRoots {
   private readonly hash: Hash
   private readonly layers = new Map<string, Layer>()
   /** Layers by file index. */
-  private readonly ofFile: (Layer | undefined)[]
+  private readonly byFile: (Layer | undefined)[]
   /** Height of the piece layer above the leaves. */
   private readonly height: number
   /** File indices by Merkle root, built on the first request for block hashes. */
@@ -58,7 +58,7 @@ export class PieceRoots {
     this.contents = contents
     this.hash = hash
     this.height = heightOf(contents.pieceLengthBytes / LEAF_BYTES)
-    this.ofFile = contents.files.map(({ piecesRoot, lengthBytes }) => {
+    this.byFile = contents.files.map(({ piecesRoot, lengthBytes }) => {
       if (piecesRoot === null || lengthBytes <= contents.pieceLengthBytes) return undefined
       const name = latin1(piecesRoot)
       const layer = this.layers.get(name) ?? this.newLayer(piecesRoot, lengthBytes, known.get(name))
@@ -76,25 +76,25 @@ export class PieceRoots {
    * Returns a piece's expected root and the width of its tree in leaves, or null if the root is not known
    * yet.
    */
-  of(piece: number): { readonly root: Uint8Array; readonly width: number } | null {
+  get(piece: number): { readonly root: Uint8Array; readonly width: number } | null {
     const { pieceLengthBytes, files } = this.contents
     const at = this.fileOf(piece)
-    const layer = this.ofFile[at]
+    const layer = this.byFile[at]
     const { lengthBytes, offsetBytes, piecesRoot } = files[at]!
     if (layer === undefined)
       return piecesRoot && { root: piecesRoot, width: widthOf(Math.ceil(lengthBytes / LEAF_BYTES)) }
-    const own = piece - offsetBytes / pieceLengthBytes
-    if (layer.nodes === null || layer.missing.has(own - (own % HASHES_PER_REQUEST))) return null
+    const indexInFile = piece - offsetBytes / pieceLengthBytes
+    if (layer.nodes === null || layer.missing.has(indexInFile - (indexInFile % HASHES_PER_REQUEST))) return null
     return {
-      root: layer.nodes.subarray(own * NODE_BYTES, (own + 1) * NODE_BYTES),
+      root: layer.nodes.subarray(indexInFile * NODE_BYTES, (indexInFile + 1) * NODE_BYTES),
       width: pieceLengthBytes / LEAF_BYTES,
     }
   }
 
   /** Like `of`, but waits until the root is known. Resolves to null if `end` is called first. */
-  async known(piece: number): Promise<ReturnType<PieceRoots['of']>> {
+  async waitFor(piece: number): Promise<ReturnType<PieceRoots['get']>> {
     for (;;) {
-      const found = this.of(piece)
+      const found = this.get(piece)
       if (found !== null || this.ended) return found
       await new Promise<void>((resolve) => this.waiting.push(resolve))
     }
@@ -113,7 +113,7 @@ export class PieceRoots {
   }
 
   /** Returns up to `max` hash requests for the missing hashes. */
-  wanted(max: number): HashRequest[] {
+  missingRequests(max: number): HashRequest[] {
     const found: HashRequest[] = []
     for (const layer of this.layers.values())
       for (const index of layer.missing) {
@@ -127,15 +127,15 @@ export class PieceRoots {
    * Verifies and stores a peer's response. Returns false if the proof is invalid or the request is not one
    * that we send.
    */
-  take(request: HashRequest, hashes: Uint8Array): boolean {
+  addHashes(request: HashRequest, hashes: Uint8Array): boolean {
     const layer = this.layers.get(latin1(request.piecesRoot))
     if (layer === undefined) return false
     const { index, length, proofLayers } = this.requestOf(layer, request.index)
     if (request.baseLayer !== this.height || request.length !== length || request.proofLayers !== proofLayers)
       return false
     if (!isValidHashRequest(request, layer.lengthBytes)) return false
-    const proven = provenBy(request, hashes, this.hash)
-    if (proven === null || !same(proven.node, layer.root)) return false
+    const verified = verifyProof(request, hashes, this.hash)
+    if (verified === null || !same(verified.node, layer.root)) return false
     if (!layer.missing.delete(index)) return true
     layer.nodes ??= new Uint8Array(layer.piecesCount * NODE_BYTES)
     const count = Math.min(length, layer.piecesCount - index)
@@ -149,7 +149,7 @@ export class PieceRoots {
    * Returns the hashes for a request at or above the piece layer. Returns null if the request is invalid, is
    * below that layer, or needs unknown hashes.
    */
-  answer(request: HashRequest): Uint8Array | null {
+  hashesFor(request: HashRequest): Uint8Array | null {
     const layer = this.layers.get(latin1(request.piecesRoot))
     if (layer === undefined || layer.nodes === null || layer.missing.size > 0) return null
     if (request.baseLayer < this.height || !isValidHashRequest(request, layer.lengthBytes)) return null
@@ -161,8 +161,8 @@ export class PieceRoots {
    * Returns the request for a piece's block hashes. Returns null if its root is unknown, or it has one block
    * or too many for one response.
    */
-  blocksOf(piece: number): HashRequest | null {
-    const expected = this.of(piece)
+  blockHashRequest(piece: number): HashRequest | null {
+    const expected = this.get(piece)
     if (expected === null || expected.width < 2 || expected.width > HASHES_PER_REQUEST) return null
     const { piecesRoot, offsetBytes } = this.contents.files[this.fileOf(piece)]!
     const index = (piece - offsetBytes / this.contents.pieceLengthBytes) * expected.width
@@ -170,8 +170,8 @@ export class PieceRoots {
   }
 
   /** True if `hashes` are the piece's block hashes. */
-  provesBlocks(piece: number, hashes: Uint8Array): boolean {
-    const expected = this.of(piece)
+  verifyBlockHashes(piece: number, hashes: Uint8Array): boolean {
+    const expected = this.get(piece)
     if (expected === null || hashes.length !== expected.width * NODE_BYTES) return false
     return same(merkleRoot(hashes, expected.width, this.hash), expected.root)
   }
@@ -187,7 +187,7 @@ export class PieceRoots {
    * Returns the piece whose block hashes a request asks for, or null if it is invalid or spans several
    * pieces.
    */
-  pieceAsked(request: HashRequest): number | null {
+  requestedPiece(request: HashRequest): number | null {
     const { files, pieceLengthBytes } = this.contents
     this.byRoot ??= new Map(
       files.flatMap((file, i) => (file.piecesRoot ? [[latin1(file.piecesRoot), i]] : [])),
@@ -204,8 +204,8 @@ export class PieceRoots {
    * Builds the response to such a request from all block hashes of the piece. Returns null if the proof is
    * not known.
    */
-  answerBlocks(request: HashRequest, piece: number, leaves: Uint8Array): Uint8Array | null {
-    const width = this.of(piece)?.width
+  blockHashResponse(request: HashRequest, piece: number, leaves: Uint8Array): Uint8Array | null {
+    const width = this.get(piece)?.width
     if (width === undefined) return null
     const proofLayers = Math.min(request.proofLayers, heightOf(width) - 1)
     const inside = { ...request, index: request.index % width, proofLayers }
@@ -213,17 +213,17 @@ export class PieceRoots {
     const above = unclesOf(request) - unclesOf(inside)
     if (above === 0) return found
     // Append the sibling piece's root and the proof for the pair.
-    const own = Math.floor(request.index / width)
+    const indexInFile = Math.floor(request.index / width)
     const pair = {
       ...request,
       baseLayer: this.height,
-      index: own - (own & 1),
+      index: indexInFile - (indexInFile & 1),
       length: 2,
       proofLayers: above - 1,
     }
-    const proof = this.answer(pair)
+    const proof = this.hashesFor(pair)
     if (proof === null) return null
-    const siblingOffset = ((own & 1) ^ 1) * NODE_BYTES
+    const siblingOffset = ((indexInFile & 1) ^ 1) * NODE_BYTES
     const all = new Uint8Array(found.length + above * NODE_BYTES)
     all.set(found)
     all.set(proof.subarray(siblingOffset, siblingOffset + NODE_BYTES), found.length)

@@ -14,7 +14,7 @@ export type Settings = {
   /** Number of peers unchoked at once, including the optimistic unchoke. */
   uploadSlots: number
   /** Maximum number of connections, incoming and outgoing. */
-  connectionsMost: number
+  maxConnections: number
   /** Our 20-byte peer ID, used to detect connections to ourselves. */
   peerId: Uint8Array
   /** File priorities: 0 skip, 1 low, 2 normal, 3 high. Null means normal for all files. */
@@ -25,7 +25,7 @@ export type Settings = {
 
 const DEFAULTS: Settings = {
   uploadSlots: 8,
-  connectionsMost: 200,
+  maxConnections: 200,
   peerId: new Uint8Array(),
   files: null,
   sha1: null,
@@ -48,7 +48,7 @@ export class Torrent {
   /** User-assigned ranks by address. Other addresses are `normal`. */
   readonly ranks = new Map<string, Rank>()
   /** Hash failures whose corrupt sender has not been identified yet. */
-  cases: HashFailure[] = []
+  hashFailures: HashFailure[] = []
   /** True if blocks or buffers became free in this step. Starved peers then get requests at its end. */
   freed = false
   /** Piece priorities from 0 to 3, or null if all are normal. */
@@ -59,18 +59,18 @@ export class Torrent {
   sequential: Reader | null = null
   paused = false
   /** The current disk error, or null if the disk is working. */
-  diskFault: string | null = null
+  diskError: string | null = null
   /** True if all wanted pieces are complete. */
   complete: boolean
 
   /** State for suggesting pieces while seeding (agent/torrent/initial-seeding.ts), or null until first needed. */
-  spread: Spread | null = null
+  initialSeeding: Spread | null = null
 
   /** Payload bytes downloaded, wasted and uploaded. */
   downBytes = 0
   wastedBytes = 0
   upBytes = 0
-  readonly counts = { wrongPieces: 0, banned: 0, snubbed: 0, raced: 0 }
+  readonly counts = { failedPieces: 0, banned: 0, snubbed: 0, duplicated: 0 }
 
   /** Time of the current step. */
   nowMs = 0
@@ -99,27 +99,27 @@ export class Torrent {
     this.priorities = priorityOfPieces(contents, this.settings.files)
     this.candidates = new Candidates(contents.private)
     this.inFlight = new InFlight(contents.piecesCount, contents.pieceLengthBytes)
-    this.search()
-    this.complete = this.picker.missing === 0
+    this.rebuildPicker()
+    this.complete = this.picker.missingCount === 0
   }
 
   /** Rebuilds the picker and the per-peer counters after the set of wanted pieces has changed. */
-  search(): void {
+  rebuildPicker(): void {
     const { picker } = this
     const { piecesCount } = this.contents
-    picker.wake(this.priorities)
+    picker.activate(this.priorities)
     for (const partial of this.inFlight) picker.take(partial.piece)
     for (const peer of this.peers.values()) {
-      peer.wanted = 0
-      peer.open = 0
-      for (let piece = 0; piece < piecesCount && peer.bits !== null; piece++) {
-        if (!hasBit(peer.bits, piece)) continue
-        picker.seen(piece, 1)
-        if (picker.wants(piece)) peer.wanted++
-        if (picker.isOpen(piece)) peer.open++
+      peer.wantedPieces = 0
+      peer.startablePieces = 0
+      for (let piece = 0; piece < piecesCount && peer.bitfield !== null; piece++) {
+        if (!hasBit(peer.bitfield, piece)) continue
+        picker.addAvailability(piece, 1)
+        if (picker.wants(piece)) peer.wantedPieces++
+        if (picker.isStartable(piece)) peer.startablePieces++
       }
     }
-    if (picker.missing === 0) picker.sleep()
+    if (picker.missingCount === 0) picker.deactivate()
   }
 
   get seeding(): boolean {
@@ -127,8 +127,8 @@ export class Torrent {
   }
 
   /** True if the piece has an unresolved hash failure. */
-  isCase(piece: number): boolean {
-    return this.cases.length > 0 && this.cases.some((one) => one.piece === piece)
+  hasHashFailure(piece: number): boolean {
+    return this.hashFailures.length > 0 && this.hashFailures.some((one) => one.piece === piece)
   }
 
   lengthOf(piece: number): number {
@@ -153,7 +153,7 @@ export type Reader = { first: number; last: number }
 /** A piece that failed its hash check, with each block's hash and sender. */
 export type HashFailure = {
   readonly piece: number
-  readonly sums: Uint8Array
+  readonly hashes: Uint8Array
   readonly senders: Uint32Array
   /** The senders' addresses, since they may disconnect before the failure is resolved. */
   readonly addresses: ReadonlyMap<PeerNumber, string>

@@ -58,7 +58,7 @@ const messages = (): FuzzTarget => {
     keep(bytes)
     const read = decodeDht(bytes)
     if (read?.kind !== 'query') return
-    const again = decodeDht(encodeQuery(read.transaction, read.id, read.question, read.readOnly))
+    const again = decodeDht(encodeQuery(read.transaction, read.id, read.query, read.readOnly))
     if (!isDeepStrictEqual(again, read)) throw new Error('another one when it is written again')
   })
 }
@@ -80,7 +80,7 @@ function node(): FuzzTarget {
     now += random.below(100)
     if (random.below(100) === 0)
       dhtNode.search(
-        { infoHash: bytesOf(20), port: 7000, wanted: () => true, onPeers: () => {}, onEnd: () => {} },
+        { infoHash: bytesOf(20), port: 7000, isWanted: () => true, onPeers: () => {}, onEnd: () => {} },
         now,
       )
     if (random.below(10) === 0) dhtNode.tick(now)

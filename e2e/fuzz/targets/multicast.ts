@@ -3,7 +3,7 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import { DISCOVERY_QUERY_BYTES, decodeDiscovered, encodeDiscovered } from '@skep/wire/tracker/discovery.ts'
-import { decodeNeighbour, encodeNeighbour, type SealingKey } from '@skep/wire/tracker/neighbor.ts'
+import { decodeNeighbor, encodeNeighbor, type SealingKey } from '@skep/wire/tracker/neighbor.ts'
 import { mutateBytes, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 
@@ -13,8 +13,8 @@ const FOUND = {
   ...{ cluster: CLUSTER, leader: 'r1', leaderId: 2, members: ['r0', 'r1', 'r2'] },
 }
 const NEIGHBOUR_MESSAGE = {
-  neighbour: { name: 'r1', addresses: ['192.0.2.1', '2001:db8::1'], udpPort: 6969, httpPort: 8168 },
-  ...{ session: '0123456789abcdef', counter: 7, heard: ['00'.repeat(8), 'ff'.repeat(8)] },
+  neighbor: { name: 'r1', addresses: ['192.0.2.1', '2001:db8::1'], udpPort: 6969, httpPort: 8168 },
+  ...{ session: '0123456789abcdef', counter: 7, seenSessions: ['00'.repeat(8), 'ff'.repeat(8)] },
 }
 /**
  * A key that neither encrypts nor authenticates. With a real key, every mutation would fail the tag check
@@ -34,12 +34,12 @@ export const lanTargets = (): FuzzTarget[] => [
     if (read !== null && !/^[\x20-\x7e]*$/.test(JSON.stringify(read))) throw new Error('no plain text')
   }),
   target('words of sidecars', (random, keep) => {
-    const good = encodeNeighbour(CLUSTER, NULL_KEY, NEIGHBOUR_MESSAGE)
+    const good = encodeNeighbor(CLUSTER, NULL_KEY, NEIGHBOUR_MESSAGE)
     const bytes = random.below(8) === 0 ? randomBytes(random, 200) : mutateBytes(random, good, 1500)
     keep(bytes)
-    const decoded = decodeNeighbour(bytes, CLUSTER, [NULL_KEY])
+    const decoded = decodeNeighbor(bytes, CLUSTER, [NULL_KEY])
     if (decoded.kind !== 'said') return
-    const again = decodeNeighbour(encodeNeighbour(CLUSTER, NULL_KEY, decoded.said), CLUSTER, [NULL_KEY])
+    const again = decodeNeighbor(encodeNeighbor(CLUSTER, NULL_KEY, decoded.message), CLUSTER, [NULL_KEY])
     if (again.kind !== 'said') throw new Error('taken, and cannot be said again')
   }),
 ]

@@ -30,7 +30,7 @@ export function pairingTargets(): FuzzTarget[] {
     }),
     target('pairing codes', (random, keep) => {
       const pairing = new Pairing()
-      const { code: right } = pairing.begin(null, 0)
+      const { code: right } = pairing.issueCode(null, 0)
       const text = mutateText(random, random.below(2) === 0 ? right : formatPairingCode(right), 40)
       keep(text)
       const paired = typeof pairing.redeem(text, 0) !== 'string'

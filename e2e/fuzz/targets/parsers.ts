@@ -3,7 +3,7 @@
 
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import { layer } from '@skep/cli/options/layers.ts'
+import { mergeLayers } from '@skep/cli/options/layers.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { readInfoHashes } from '@skep/tracker/admin/access/info-hash-list.ts'
 import { TABLE } from '@skep/tracker/config/table.ts'
@@ -243,7 +243,7 @@ export function parserTargets(): FuzzTarget[] {
     target('configuration files', (random, keep) => {
       const text = mutateText(random, good.config(random), MAX_TEXT_LENGTH)
       keep(text)
-      layer(TABLE, { flags: new Map(), environment: {}, file: { path: 'fuzz.yaml', text } })
+      mergeLayers(TABLE, { flags: new Map(), environment: {}, file: { path: 'fuzz.yaml', text } })
     }),
     target('access lists', (random, keep) => {
       const text = mutateText(random, good.list(random), MAX_TEXT_LENGTH)

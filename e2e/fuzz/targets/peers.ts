@@ -60,7 +60,7 @@ function extension(random: Random): Uint8Array {
         pex: 2,
         client: 'Other 1.0',
         name: 'kitchen',
-        requestsMost: random.word(),
+        maxRequests: random.word(),
         port: 6881,
         yourAddress: '10.0.0.2',
         metadataBytes: random.below(100_000),
@@ -79,24 +79,24 @@ function heard(stream: Uint8Array, maxChunkBytes: number, random: Random): strin
   let block = ''
   const decoder = new PeerDecoder(
     {
-      short: (...numbers) => lines.push(numbers.join(' ')),
-      long: (kind, body) => lines.push(`${kind} ${Buffer.from(body).toString('hex')}`),
-      blockBegins: (...numbers) => {
+      onShortMessage: (...numbers) => lines.push(numbers.join(' ')),
+      onLongMessage: (kind, body) => lines.push(`${kind} ${Buffer.from(body).toString('hex')}`),
+      onBlockStart: (...numbers) => {
         block = `block ${numbers.join(' ')} `
       },
-      blockBytes: (bytes, from, to) => {
+      onBlockData: (bytes, from, to) => {
         // Occasionally apply backpressure. The decoder must offer the same bytes again.
         if (maxChunkBytes < stream.length && random.below(8) === 0) return false
         block += Buffer.from(bytes.subarray(from, to)).toString('hex')
         return true
       },
-      blockEnds: () => lines.push(block),
+      onBlockEnd: () => lines.push(block),
     },
     100,
   )
-  for (let at = 0; at < stream.length && decoder.fault === null; )
+  for (let at = 0; at < stream.length && decoder.error === null; )
     at = decoder.feed(stream, at, Math.min(stream.length, at + 1 + random.below(maxChunkBytes)))
-  lines.push(decoder.fault ?? 'well')
+  lines.push(decoder.error ?? 'well')
   return lines.join('\n')
 }
 
@@ -105,9 +105,9 @@ function fakeMessenger(incoming: boolean): PeerTransport & { readonly written: B
   const written: Buffer[] = []
   const nothing = (): void => {}
   return {
-    ...{ address: '10.0.0.1', port: 1, incoming, encrypted: false, waitingBytes: 0, written },
-    ...{ gather: nothing, send: nothing, pause: nothing, resume: nothing, close: nothing },
-    hears: { bytes: nothing, closed: nothing },
+    ...{ address: '10.0.0.1', port: 1, incoming, encrypted: false, bufferedBytes: 0, written },
+    ...{ cork: nothing, send: nothing, pause: nothing, resume: nothing, close: nothing },
+    listener: { onData: nothing, closed: nothing },
     write: (bytes) => void written.push(Buffer.from(bytes)),
   }
 }
@@ -119,12 +119,12 @@ function fakeMessenger(incoming: boolean): PeerTransport & { readonly written: B
  */
 function precomputedKeys(random: Random): readonly [Keys, Keys] {
   const [one, other] = [new KeyPair(), new KeyPair()]
-  const shared = one.secretWith(other.publicKey)
+  const shared = one.sharedSecret(other.publicKey)
   const keys = (mine: KeyPair, theirs: KeyPair): Keys => ({
     publicKey: mine.publicKey,
-    secretWith: (key) => {
+    sharedSecret: (key) => {
       if (theirs.publicKey.equals(key)) return shared
-      return random.below(REAL_ONE_IN) === 0 ? mine.secretWith(key) : Buffer.from(key)
+      return random.below(REAL_ONE_IN) === 0 ? mine.sharedSecret(key) : Buffer.from(key)
     },
   })
   return [keys(one, other), keys(other, one)]
@@ -136,7 +136,7 @@ let keys: readonly [Keys, Keys] | null = null
 function fuzzMseHandshake(random: Random, keep: (bytes: Uint8Array) => void): void {
   const infoHash = randomBytes(random, 20)
   const [one, other] = [fakeMessenger(false), fakeMessenger(true)]
-  const over = { agreed: () => {}, failed: () => {} }
+  const over = { onEstablished: () => {}, failed: () => {} }
   keys ??= precomputedKeys(random)
   new MseInitiator(one, infoHash, random.below(2) === 0, over, keys[0])
   new MseReceiver(
@@ -152,8 +152,8 @@ function fuzzMseHandshake(random: Random, keep: (bytes: Uint8Array) => void): vo
     const heard = Buffer.from(random.below(3) === 0 ? mutateBytes(random, sent, MAX_STREAM_BYTES) : sent)
     keep(heard)
     const cut = random.below(heard.length + 1)
-    to.hears.bytes(heard, 0, cut)
-    to.hears.bytes(heard, cut, heard.length)
+    to.listener.onData(heard, 0, cut)
+    to.listener.onData(heard, cut, heard.length)
   }
 }
 

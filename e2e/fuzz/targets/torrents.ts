@@ -11,7 +11,7 @@ import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import type { Contents, Hash } from '@skep/wire/bittorrent/contents.ts'
 import { decodeHashes, encodeHashes } from '@skep/wire/bittorrent/hash-messages.ts'
 import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
-import { type HashRequest, LEAF_BYTES, merkleRoot, NODE_BYTES, provenBy, widthOf } from '@skep/wire/bittorrent/merkle.ts'
+import { type HashRequest, LEAF_BYTES, merkleRoot, NODE_BYTES, verifyProof, widthOf } from '@skep/wire/bittorrent/merkle.ts'
 import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 
@@ -29,7 +29,7 @@ const RESUME = writeResume(CONTENTS, {
     partial: new Map([[9, Uint8Array.of(0xa0)]]),
     extra: { any: [1] },
   },
-  ...{ aside: new Set([1]), names: new Map([[2, 'in/other']]), unproven: new Set([0]) },
+  ...{ skipped: new Set([1]), names: new Map([[2, 'in/other']]), unverified: new Set([0]) },
   marks: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, links: 1n }, null, null, null],
 })
 
@@ -87,7 +87,7 @@ export const torrentTargets = (): FuzzTarget[] => {
       const { contents, knows, roots } = fixture
       const requester = new PieceRoots(contents, new Map(), hash)
       const large = random.below(LARGE_ONE_IN) === 0
-      const wanted = requester.wanted(8).filter(({ piecesRoot }) => (piecesRoot === roots[1]) === large)
+      const wanted = requester.missingRequests(8).filter(({ piecesRoot }) => (piecesRoot === roots[1]) === large)
       const request: HashRequest =
         random.below(2) === 0
           ? wanted[random.below(wanted.length)]!
@@ -98,17 +98,17 @@ export const torrentTargets = (): FuzzTarget[] => {
               length: 2 ** random.below(11),
               proofLayers: random.below(12),
             }
-      const response = knows.answer(request)
-      if (response !== null && provenBy(request, response, hash) === null) throw new Error('a wrong answer')
+      const response = knows.hashesFor(request)
+      if (response !== null && verifyProof(request, response, hash) === null) throw new Error('a wrong answer')
       const good = encodeHashes(request, response ?? new Uint8Array())
       const bytes = random.below(4) === 0 ? good : mutateBytes(random, good, good.length + 64)
       keep(bytes)
       const said = decodeHashes(bytes)
       if (said === null) return
-      knows.answer(said.request)
-      if (!requester.take(said.request, said.hashes)) return
+      knows.hashesFor(said.request)
+      if (!requester.addHashes(said.request, said.hashes)) return
       for (let piece = 0; piece < (large ? contents.piecesCount : PIECES[0]); piece++) {
-        const [accepted, actual] = [requester.of(piece), knows.of(piece)!]
+        const [accepted, actual] = [requester.get(piece), knows.get(piece)!]
         if (accepted !== null && Buffer.compare(accepted.root, actual.root) !== 0)
           throw new Error(`a wrong hash of piece ${piece} was believed`)
       }

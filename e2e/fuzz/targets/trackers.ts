@@ -4,7 +4,7 @@
 
 import { hostPortOf } from '@skep/agent/discovery/address-policy.ts'
 import { httpReply } from '@skep/agent/discovery/trackers/announce.ts'
-import { Hosts } from '@skep/agent/discovery/trackers/hosts.ts'
+import { TrackerHosts } from '@skep/agent/discovery/trackers/hosts.ts'
 import { Tiers } from '@skep/agent/discovery/trackers/tiers.ts'
 import { type Outcome, UdpRequests } from '@skep/agent/discovery/trackers/udp-requests.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
@@ -42,7 +42,7 @@ const EDGE_VALUES: readonly Encodable[] = [
   [],
   {},
 ]
-const TRANSFER_STATS = { uploaded: 0, downloaded: 0, left: 1, wanted: 9 }
+const TRANSFER_STATS = { uploaded: 0, downloaded: 0, left: 1, peersWanted: 9 }
 const PASSKEY = '__4AB12HehRdzKVdNRDM5YZwr7Q'
 const URLS = [
   `https://me:x@t.example/t/${PASSKEY}/${'0a'.repeat(16)}/announce?passkey=1&t=${PASSKEY}#a`,
@@ -50,7 +50,7 @@ const URLS = [
   `/t/${PASSKEY}/t/${PASSKEY}`,
 ]
 const RECORD = 'BITTORRENT UDP:1337 TCP:80 DENY'
-const NO_HOST_STATE = { same: () => false, silent: () => false }
+const NO_HOST_STATE = { isSameTracker: () => false, isUnresponsive: () => false }
 const MIN_INTERVAL_MS = 10_000
 
 export const trackerTargets = (): FuzzTarget[] => [
@@ -81,9 +81,9 @@ export const trackerTargets = (): FuzzTarget[] => [
     if (/[\p{Cc}\p{Cf}]/u.test(text) || text.length > 400) throw new Error(`shown to people: ${text}`)
     const tiers = new Tiers(false, () => random.unit(), NO_HOST_STATE)
     tiers.set([['a']], () => null)
-    const [request] = tiers.due(0, TRANSFER_STATS)
-    tiers.asked(request!.tracker, 0)
-    tiers.heard(request!, reply, 1, TRANSFER_STATS)
+    const [request] = tiers.takeDue(0, TRANSFER_STATS)
+    tiers.recordSent(request!.tracker, 0)
+    tiers.recordReply(request!, reply, 1, TRANSFER_STATS)
     const nextMs = tiers.nextMs(1, TRANSFER_STATS)
     if (!(nextMs >= MIN_INTERVAL_MS))
       throw new Error(`asked again after ${nextMs} ms by ${JSON.stringify(reply)}`)
@@ -120,11 +120,11 @@ export const trackerTargets = (): FuzzTarget[] => [
         received.push(random.chance(0.3) ? good : mutateBytes(random, good, MAX_BYTES))
       },
       () => random.word(),
-      new Hosts(),
+      new TrackerHosts(),
     )
     requests.ask(0, {
       endpoints: [from],
-      make: (connectionId, transactionId) => ({
+      buildRequest: (connectionId, transactionId) => ({
         ...{ kind: 'scrape', connectionId, transactionId, infoHashes: [new Uint8Array(20)] },
       }),
       done: (outcome) => outcomes.push(outcome),
@@ -134,7 +134,7 @@ export const trackerTargets = (): FuzzTarget[] => [
       received = []
       for (const bytes of now) {
         keep(bytes)
-        requests.heard(nowMs, from, bytes)
+        requests.receive(nowMs, from, bytes)
       }
       if (outcomes.length > 0 && received.length === 0) break
     }

@@ -24,7 +24,7 @@ export function startLyingNode(address: string, port: number): void {
   socket.on('message', (bytes, from) => {
     const message = decodeDht(bytes)
     if (message?.kind !== 'query') return
-    const { question, transaction } = message
+    const { query: question, transaction } = message
     const target = 'target' in question ? question.target : randomBytes(20)
     const nodes = Buffer.concat(
       Array.from({ length: NODES }, () => Buffer.concat([idNear(target), fakeEndpoint()])),

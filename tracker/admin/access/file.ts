@@ -67,13 +67,13 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     lastError = fault
   }
 
-  const follow = async (): Promise<void> => folders.follow(await file.folder(stopping.signal))
+  const follow = async (): Promise<void> => folders.follow(await file.targetDirectory(stopping.signal))
   const checkOnce = async (): Promise<void> => {
     const found = await file.text(stopping.signal)
     if (found.kind === 'stopped' || found.kind === 'same') return
     if (found.kind === 'fault') {
-      if (!found.passes) await follow()
-      return reportError(found.fault)
+      if (!found.isTransient) await follow()
+      return reportError(found.error)
     }
     await follow()
     const read = parseListFile(found.text, options.entries(), options.of)

@@ -124,7 +124,7 @@ async function readInitialList(
   if (found.kind === 'stopped' || found.kind === 'same')
     return { path, name, list, of, option, text: '', hashes: NO_HASHES }
   if (found.kind === 'fault')
-    throw new InvalidListError(`${option} ${path}: ${found.fault}. ${UNREADABLE_LIST_HINT}`, found.passes)
+    throw new InvalidListError(`${option} ${path}: ${found.error}. ${UNREADABLE_LIST_HINT}`, found.isTransient)
   const read = parseListFile(found.text, 0, of)
   if (!read.ok)
     throw new InvalidListError(`${option} ${path}, ${read.faults.join('; ')}. ${UNREADABLE_LIST_HINT}`, false)

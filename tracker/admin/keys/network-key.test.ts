@@ -46,7 +46,7 @@ async function watched(t: TestContext, path: string): Promise<WatchedKeys> {
 test('derives the same tokens and key names as the operator', () => {
   for (const key of ['o'.repeat(40), 'n'.repeat(40), '0123456789abcdef0123456789abcdef']) {
     assert.equal(controlToken(key), wire.controlToken(key, hkdfSync))
-    assert.equal(networkKeyName(key), wire.networkKeyName(key, hkdfSync))
+    assert.equal(networkKeyName(key), wire.networkKeyId(key, hkdfSync))
   }
 })
 
@@ -66,17 +66,17 @@ test('reloads a file with several keys without a restart and keeps the keys if i
   assert.deepEqual((await readNetworkKeys(path)).keys, [old])
   const keys = await watched(t, path)
   const updates: string[][] = []
-  keys.follow((now) => updates.push([...now]))
+  keys.subscribe((now) => updates.push([...now]))
   write('2', ` ${old}\r\n\n${fresh}\n${old}\n`)
-  await keys.look()
+  await keys.checkNow()
   write('3', `${fresh}\nhunter2\n`)
-  await keys.look()
-  assert.match(keys.fault, /7 characters in line 2/)
+  await keys.checkNow()
+  assert.match(keys.error, /7 characters in line 2/)
   assert.deepEqual(keys.keys, [old, fresh])
   write('4', `${fresh}\n`)
-  await keys.look()
-  assert.deepEqual([keys.keys, keys.fault], [[fresh], ''])
-  await keys.look()
+  await keys.checkNow()
+  assert.deepEqual([keys.keys, keys.error], [[fresh], ''])
+  await keys.checkNow()
   assert.deepEqual(updates, [[old, fresh], [fresh]])
   assert.match(networkKeyName(old), /^[0-9a-f]{24}$/)
   writeFileSync(path, Array.from({ length: 9 }, (_, i) => `${i}`.repeat(32)).join('\n'))
@@ -99,7 +99,7 @@ test('keeps all keys while the key file is being rewritten', async (t) => {
       await new Promise(setImmediate)
     }
   }
-  await keys.look()
+  await keys.checkNow()
   assert.deepEqual(keys.keys, rotated)
 })
 
@@ -120,16 +120,16 @@ test(
     ] as const) {
       rmSync(path, { recursive: true })
       make()
-      await keys.look()
-      assert.match(keys.fault, expectedError)
+      await keys.checkNow()
+      assert.match(keys.error, expectedError)
       assert.deepEqual(keys.keys, ['a'.repeat(40)])
       await assert.rejects(openNetworkKey(folder, path), expectedError)
       if (String(expectedError).includes('no such file')) writeFileSync(path, '')
     }
     rmSync(path)
     writeFileSync(path, `${'a'.repeat(40)}\n`)
-    await keys.look()
-    assert.equal(keys.fault, '')
+    await keys.checkNow()
+    assert.equal(keys.error, '')
   },
 )
 

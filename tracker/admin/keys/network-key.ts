@@ -76,10 +76,10 @@ const NEVER = new AbortController().signal
 
 /** Reads the keys in `path`, one per line and trimmed. Rejects with a NetworkKeyError. */
 export async function readNetworkKeys(path: string, signal: AbortSignal = NEVER): Promise<KeyFile> {
-  const read = await new SettledFile(path, MAX_KEY_FILE_BYTES).now(signal)
-  if (read.kind === 'fault') throw new NetworkKeyError(`network key ${path}: ${read.fault}`, read.passes)
+  const read = await new SettledFile(path, MAX_KEY_FILE_BYTES).readNow(signal)
+  if (read.kind === 'fault') throw new NetworkKeyError(`network key ${path}: ${read.error}`, read.isTransient)
   if (read.kind !== 'text') return { path, keys: [], found: { mode: 0, uid: 0 }, stamp: '' }
-  return { path, keys: keysOfText(read.text, path), found: read.found, stamp: read.stamp }
+  return { path, keys: keysOfText(read.text, path), found: read.ownership, stamp: read.stamp }
 }
 
 function keysOfText(text: string, path: string): readonly string[] {
@@ -108,10 +108,10 @@ const MAX_KEY_FILE_BYTES = 64 * 1024
  */
 export class WatchedKeys extends WatchedFile<readonly string[]> {
   /** Starts from the keys read at startup. `everyMs` overrides the polling interval. */
-  constructor({ path, keys, stamp }: Pick<KeyFile, 'path' | 'keys' | 'stamp'>, everyMs?: number) {
-    const read = (text: string): readonly string[] => keysOfText(text, path)
+  constructor({ path, keys, stamp }: Pick<KeyFile, 'path' | 'keys' | 'stamp'>, intervalMs?: number) {
+    const parse = (text: string): readonly string[] => keysOfText(text, path)
     const [paths, stamps] = [[path], [stamp]]
-    super({ what: 'network key', paths, mostBytes: MAX_KEY_FILE_BYTES, read, value: keys, stamps, everyMs })
+    super({ label: 'network key', paths, maxBytes: MAX_KEY_FILE_BYTES, parse, value: keys, stamps, intervalMs })
   }
 
   /** The current keys. */

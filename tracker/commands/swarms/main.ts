@@ -68,7 +68,7 @@ async function run(command: Command, call: Run): Promise<number> {
     const { signal } = new AbortController()
     return await call(
       await authenticatedService(connection, 'read'),
-      command.opts().watch ? catchSignals().opening : signal,
+      command.opts().watch ? catchSignals().startupSignal : signal,
     )
   } catch (error) {
     if (!(error instanceof CallError)) throw error

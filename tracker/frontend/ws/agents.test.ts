@@ -14,11 +14,11 @@ import {
   FRAME,
   REGISTER_PROLOGUE,
   RELAY_CLOSE,
-  TO,
+  TARGET,
   WEB_UI_PROTOCOL,
 } from '@skep/wire/agent/agent-relay.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
-import { newSecret, noiseRespond, publicOf } from '@skep/wire/crypto/noise.ts'
+import { newSecret, noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { WebSocket } from 'ws'
 import { AgentSockets } from './relay/sockets.ts'
 import { webCounts } from './connection/counters.ts'
@@ -59,7 +59,7 @@ class Replica {
   }
 
   /** Connects an echo agent that ends the call when it receives "end". */
-  async agent(secret: Uint8Array, key = publicOf(secret)): Promise<WebSocket> {
+  async agent(secret: Uint8Array, key = publicKeyOf(secret)): Promise<WebSocket> {
     const socket = this.dial(AGENT_PROTOCOL)
     await once(socket, 'open')
     socket.send(key)
@@ -108,12 +108,12 @@ test('the web UI reaches an agent on the same or another replica, by key or by p
   const [one, other] = await cluster(t)
   const secret = newSecret()
   const agent = await one.agent(secret)
-  agent.send(encodeFrame(FRAME.plate, 0, Buffer.from('K3')))
-  const byKey = Uint8Array.of(TO.key, ...publicOf(secret))
+  agent.send(encodeFrame(FRAME.nameplate, 0, Buffer.from('K3')))
+  const byKey = Uint8Array.of(TARGET.key, ...publicKeyOf(secret))
   for (const [replica, who, kind] of [
-    [one, byKey, TO.key],
-    [other, byKey, TO.key],
-    [other, Uint8Array.of(TO.plate, ...Buffer.from('K3')), TO.plate],
+    [one, byKey, TARGET.key],
+    [other, byKey, TARGET.key],
+    [other, Uint8Array.of(TARGET.nameplate, ...Buffer.from('K3')), TARGET.nameplate],
   ] as const) {
     const page = await replica.page(who)
     assert.equal(await nextMessage(page), String.fromCharCode(kind, 33))
@@ -130,7 +130,7 @@ test("sanitizes an agent's close code and truncates its reason for the web UI", 
   const secret = newSecret()
   await one.agent(secret)
   for (const replica of [one, other]) {
-    const page = await replica.page(Uint8Array.of(TO.key, ...publicOf(secret)))
+    const page = await replica.page(Uint8Array.of(TARGET.key, ...publicKeyOf(secret)))
     await nextMessage(page)
     page.send(Buffer.from('long-reason'))
     assert.deepEqual(await ended(page), [1011, 'é'.repeat(61)])
@@ -149,8 +149,8 @@ test('disconnects an agent whose passkey or key is revoked', async (t) => {
 test('reports an unconnected agent, and ends calls when the agent or its replica disconnects', async (t) => {
   const [one, other] = await cluster(t)
   const secret = newSecret()
-  const who = Uint8Array.of(TO.key, ...publicOf(secret))
-  assert.equal((await ended(await other.page(who)))[0], RELAY_CLOSE.nobody)
+  const who = Uint8Array.of(TARGET.key, ...publicKeyOf(secret))
+  assert.equal((await ended(await other.page(who)))[0], RELAY_CLOSE.agentNotFound)
   const agent = await one.agent(secret)
   const page = await other.page(who)
   await nextMessage(page)
@@ -166,7 +166,7 @@ test('reports an unconnected agent, and ends calls when the agent or its replica
 
 test('rejects an agent that cannot prove its key or is not authorized', async (t) => {
   const [one] = await cluster(t)
-  const impostor = await one.agent(newSecret(), publicOf(newSecret()))
+  const impostor = await one.agent(newSecret(), publicKeyOf(newSecret()))
   assert.equal(impostor.readyState === impostor.OPEN, false)
   assert.equal(one.sockets.agentsNow, 0)
   one.refusal = 'no passkey'
@@ -177,7 +177,7 @@ test('rejects an agent that cannot prove its key or is not authorized', async (t
 
 test('closes web UI connections that are cross-origin, malformed or idle', async (t) => {
   const [one] = await cluster(t)
-  const who = Uint8Array.of(TO.key, ...publicOf(newSecret()))
+  const who = Uint8Array.of(TARGET.key, ...publicKeyOf(newSecret()))
   assert.equal((await ended(await one.page(who, { origin: 'http://evil.example' })))[0], CLOSE.unauthorized)
   assert.equal((await ended(await one.page(Uint8Array.of(9))))[0], CLOSE.malformed)
   const silent = one.dial(WEB_UI_PROTOCOL)

@@ -127,7 +127,7 @@ export class WebTracker {
     const request = readWebRequest(text)
     if (request.kind === 'fault') {
       counts.refusedMessages++
-      client.send(failureReply(request.sentence, request.action, request.infoHash))
+      client.send(failureReply(request.reason, request.action, request.infoHash))
       return
     }
     if (request.kind === 'announce') counts.announces++

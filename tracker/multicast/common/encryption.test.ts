@@ -2,15 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeNeighbour, encodeNeighbour, type NeighbourMessage } from '@skep/wire/tracker/neighbor.ts'
+import { decodeNeighbor, encodeNeighbor, type NeighborMessage } from '@skep/wire/tracker/neighbor.ts'
 import { sealingKey } from './encryption.ts'
 
 const CLUSTER = 'c1'.repeat(16)
-const MESSAGE: NeighbourMessage = {
-  neighbour: { name: 'r1', addresses: ['192.0.2.1', '2001:db8::1'], udpPort: 6969, httpPort: 8168 },
+const MESSAGE: NeighborMessage = {
+  neighbor: { name: 'r1', addresses: ['192.0.2.1', '2001:db8::1'], udpPort: 6969, httpPort: 8168 },
   session: '0123456789abcdef',
   counter: 7,
-  heard: ['00'.repeat(8), 'ff'.repeat(8)],
+  seenSessions: ['00'.repeat(8), 'ff'.repeat(8)],
 }
 const [OLD, NEW, OTHER] = ['a', 'b', 'c'].map((letter) => sealingKey(letter.repeat(64))) as [
   ReturnType<typeof sealingKey>,
@@ -19,23 +19,23 @@ const [OLD, NEW, OTHER] = ['a', 'b', 'c'].map((letter) => sealingKey(letter.repe
 ]
 
 test('any valid key decrypts an announcement, and other keys and clusters do not', () => {
-  const bytes = encodeNeighbour(CLUSTER, OLD, MESSAGE)
-  assert.deepEqual(decodeNeighbour(bytes, CLUSTER, [NEW, OLD]), { kind: 'said', said: MESSAGE })
-  assert.deepEqual(decodeNeighbour(bytes, CLUSTER, [NEW, OTHER]), { kind: 'sealed' })
-  assert.deepEqual(decodeNeighbour(bytes, 'c2'.repeat(16), [OLD]), { kind: 'stranger', cluster: CLUSTER })
+  const bytes = encodeNeighbor(CLUSTER, OLD, MESSAGE)
+  assert.deepEqual(decodeNeighbor(bytes, CLUSTER, [NEW, OLD]), { kind: 'said', said: MESSAGE })
+  assert.deepEqual(decodeNeighbor(bytes, CLUSTER, [NEW, OTHER]), { kind: 'sealed' })
+  assert.deepEqual(decodeNeighbor(bytes, 'c2'.repeat(16), [OLD]), { kind: 'stranger', cluster: CLUSTER })
   assert.equal(Buffer.from(bytes).includes('192.0.2.1'), false)
 })
 
 test('any flipped bit or truncation is rejected', () => {
-  const bytes = encodeNeighbour(CLUSTER, OLD, MESSAGE)
+  const bytes = encodeNeighbor(CLUSTER, OLD, MESSAGE)
   for (let bit = 0; bit < bytes.length * 8; bit++) {
     const damaged = Uint8Array.from(bytes)
     damaged[bit >> 3]! ^= 1 << (bit & 7)
-    assert.notEqual(decodeNeighbour(damaged, CLUSTER, [OLD]).kind, 'said', `bit ${bit}`)
+    assert.notEqual(decodeNeighbor(damaged, CLUSTER, [OLD]).kind, 'said', `bit ${bit}`)
   }
   for (let length = 0; length < bytes.length; length++)
     assert.notEqual(
-      decodeNeighbour(bytes.subarray(0, length), CLUSTER, [OLD]).kind,
+      decodeNeighbor(bytes.subarray(0, length), CLUSTER, [OLD]).kind,
       'said',
       `${length} bytes`,
     )

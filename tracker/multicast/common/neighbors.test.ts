@@ -2,15 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Neighbour, NeighbourMessage } from '@skep/wire/tracker/neighbor.ts'
+import type { Neighbor, NeighborMessage } from '@skep/wire/tracker/neighbor.ts'
 import { GONE_MS, Neighbours } from './neighbors.ts'
 
-const neighbor = (name: string): Neighbour => ({ name, addresses: ['192.0.2.1'], udpPort: 1, httpPort: 2 })
+const neighbor = (name: string): Neighbor => ({ name, addresses: ['192.0.2.1'], udpPort: 1, httpPort: 2 })
 
 let sessions = 0
 const newcomer = (name: string) => {
   const core = new Neighbours(() => (++sessions).toString(16).padStart(16, '0'))
-  const word = (nowMs: number): NeighbourMessage => ({ neighbour: neighbor(name), ...core.speak(nowMs) })
+  const word = (nowMs: number): NeighborMessage => ({ neighbor: neighbor(name), ...core.speak(nowMs) })
   const known = (nowMs: number): string[] => core.now(nowMs).map((one) => one.name)
   return { core, word, known }
 }

@@ -2,7 +2,7 @@
 // are rejected with a counter and a sliding window per session. Replays are rejected because a sender must
 // echo this sidecar's session ID, which changes every minute. The number of sessions is bounded.
 
-import { MAX_HEARD_SESSIONS, type Neighbour, type NeighbourMessage } from '@skep/wire/tracker/neighbor.ts'
+import { MAX_SEEN_SESSIONS, type Neighbor, type NeighborMessage } from '@skep/wire/tracker/neighbor.ts'
 
 /** Lifetime of this sidecar's session ID. The previous one also stays valid. */
 const SESSION_MS = 60_000
@@ -33,7 +33,7 @@ export type NeighborResult = 'new' | 'known' | 'again' | 'unproven' | 'own'
 export class Neighbours {
   private readonly makeSession: () => string
   private readonly sessions = new Map<string, Session>()
-  private readonly neighbours = new Map<string, { readonly neighbour: Neighbour; readonly heardMs: number }>()
+  private readonly neighbours = new Map<string, { readonly neighbour: Neighbor; readonly heardMs: number }>()
   private own = ''
   private before = ''
   private ownSinceMs = Number.NEGATIVE_INFINITY
@@ -45,7 +45,7 @@ export class Neighbours {
   }
 
   /** Returns the session fields for the next outgoing message. */
-  speak(nowMs: number): Pick<NeighbourMessage, 'session' | 'counter' | 'heard'> {
+  speak(nowMs: number): Pick<NeighborMessage, 'session' | 'counter' | 'seenSessions'> {
     if (nowMs - this.ownSinceMs >= SESSION_MS) {
       this.before = this.own
       this.own = this.makeSession()
@@ -55,15 +55,15 @@ export class Neighbours {
     const heard = [...this.sessions]
       .filter(([, { heardMs }]) => nowMs - heardMs < GONE_MS)
       .map(([session]) => session)
-    return { session: this.own, counter: ++this.counter, heard: heard.slice(-MAX_HEARD_SESSIONS) }
+    return { session: this.own, counter: ++this.counter, seenSessions: heard.slice(-MAX_SEEN_SESSIONS) }
   }
 
-  take({ neighbour, session, counter, heard }: NeighbourMessage, nowMs: number): NeighborResult {
+  take({ neighbor, session, counter, seenSessions }: NeighborMessage, nowMs: number): NeighborResult {
     if (session === this.own || session === this.before) return 'own'
     if (!this.isFirst(session, counter, nowMs)) return 'again'
-    if (!heard.includes(this.own) && (this.before === '' || !heard.includes(this.before))) return 'unproven'
-    const known = this.neighbours.has(neighbour.name)
-    this.neighbours.set(neighbour.name, { neighbour, heardMs: nowMs })
+    if (!seenSessions.includes(this.own) && (this.before === '' || !seenSessions.includes(this.before))) return 'unproven'
+    const known = this.neighbours.has(neighbor.name)
+    this.neighbours.set(neighbor.name, { neighbour: neighbor, heardMs: nowMs })
     return known ? 'known' : 'new'
   }
 
@@ -72,7 +72,7 @@ export class Neighbours {
   }
 
   /** Returns the current neighbors, sorted by name. */
-  now(nowMs: number): Neighbour[] {
+  now(nowMs: number): Neighbor[] {
     for (const [name, { heardMs }] of this.neighbours)
       if (nowMs - heardMs >= GONE_MS) this.neighbours.delete(name)
     return [...this.neighbours.values()]

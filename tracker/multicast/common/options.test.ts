@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { layer } from '@skep/cli/options/layers.ts'
+import { mergeLayers } from '@skep/cli/options/layers.ts'
 import { type MulticastConfig, TABLE } from './options.ts'
 
 function portsOf(flags: Partial<Record<keyof MulticastConfig, string>>): number[] {
   const given = new Map(Object.entries(flags)) as ReadonlyMap<keyof MulticastConfig, string>
-  const layered = layer(TABLE, { flags: given, environment: {}, file: null })
-  assert.ok(layered.ok, String('faults' in layered && layered.faults))
+  const layered = mergeLayers(TABLE, { flags: given, environment: {}, file: null })
+  assert.ok(layered.ok, String('errors' in layered && layered.errors))
   const { replica, control, healthPort } = layered.config
   return [replica.port, control.port, healthPort]
 }

@@ -41,48 +41,48 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
     type: INTERFACES,
     default: [],
     defaultText: 'the interface of the default route',
-    sentence: 'Network interfaces on which to join the multicast groups. They may go down and come back.',
+    description: 'Network interfaces on which to join the multicast groups. They may go down and come back.',
   },
   group: {
     flag: 'group',
     group: 'link',
     type: group(4),
     default: { host: DISCOVERY_GROUP_4, port: DISCOVERY_PORT },
-    sentence: 'IPv4 multicast group and UDP port. Two clusters on one network need different groups.',
+    description: 'IPv4 multicast group and UDP port. Two clusters on one network need different groups.',
   },
   group6: {
     flag: 'group6',
     group: 'link',
     type: group(6),
     default: { host: DISCOVERY_GROUP_6, port: DISCOVERY_PORT },
-    sentence: 'IPv6 multicast group and UDP port.',
+    description: 'IPv6 multicast group and UDP port.',
   },
   replica: {
     flag: 'replica',
     group: 'replica',
     type: ENDPOINT,
     default: { host: '127.0.0.1', port: 5557 },
-    sentence: "Address of the replica's --proxied-udp-port.",
+    description: "Address of the replica's --proxied-udp-port.",
   },
   control: {
     flag: 'control',
     group: 'replica',
     type: ENDPOINT,
     default: { host: '127.0.0.1', port: 8169 },
-    sentence:
+    description:
       "Address of the replica's control API. If --replica points to replica N of skep start --replicas, this port and --health-port default to 10 times N higher.",
   },
   dataDir: {
     ...TRACKER.dataDir,
     group: 'replica',
-    sentence:
+    description:
       "The replica's data directory, from which the network key is read. The sidecar writes nothing there.",
   },
   networkKeyFile: {
     ...TRACKER.networkKeyFile,
     group: 'replica',
     defaultText: 'network.key in the data directory',
-    sentence: 'File with the secret that all replicas share. Reloaded on change.',
+    description: 'File with the secret that all replicas share. Reloaded on change.',
   },
   listen: {
     flag: 'listen',
@@ -90,7 +90,7 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
     type: LOOPBACKS,
     default: [],
     defaultText: 'none (run as a sidecar)',
-    sentence:
+    description:
       'Run as a proxy instead of a sidecar: accept announces from local BitTorrent clients on these addresses and forward them to the multicast group. Needs no key or replica.',
   },
   healthHost: {
@@ -98,14 +98,14 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
     group: 'health',
     type: HOST,
     default: '127.0.0.1',
-    sentence: 'Address to listen on for probes and metrics.',
+    description: 'Address to listen on for probes and metrics.',
   },
   healthPort: {
     flag: 'health-port',
     group: 'health',
     type: PORT,
     default: 8170,
-    sentence: 'TCP port for /livez, /readyz and /metrics.',
+    description: 'TCP port for /livez, /readyz and /metrics.',
   },
   logLevel: { ...TRACKER.logLevel, group: 'health' },
   logFormat: { ...TRACKER.logFormat, group: 'health' },
@@ -140,7 +140,7 @@ export const TABLE: OptionTable<MulticastConfig> = {
   otherVariables: ['SKEP_MULTICAST_CONFIG'],
   programs: 'skep multicast',
   derive,
-  fault: ({ group, group6 }) =>
+  validate: ({ group, group6 }) =>
     group === null && group6 === null ? '--group and --group6 cannot both be off' : null,
 }
 

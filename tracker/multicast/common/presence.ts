@@ -4,9 +4,9 @@
 import { randomBytes } from 'node:crypto'
 import { encodeDiscovered } from '@skep/wire/tracker/discovery.ts'
 import {
-  decodeNeighbour,
-  encodeNeighbour,
-  type Neighbour,
+  decodeNeighbor,
+  encodeNeighbor,
+  type Neighbor,
   SESSION_BYTES,
   type SealingKey,
 } from '@skep/wire/tracker/neighbor.ts'
@@ -45,7 +45,7 @@ export class Presence {
     const [key] = keys()
     const own = this.own()
     if (own === null || key === undefined) return null
-    return encodeNeighbour(facts()!.clusterId, key, { neighbour: own, ...this.neighbours.speak(nowMs) })
+    return encodeNeighbor(facts()!.clusterId, key, { neighbor: own, ...this.neighbours.speak(nowMs) })
   }
 
   /**
@@ -54,9 +54,9 @@ export class Presence {
    */
   take(bytes: Uint8Array, nowMs: number): boolean {
     const { counts, facts, keys, stranger } = this.parts
-    const heard = decodeNeighbour(bytes, facts()?.clusterId ?? '', keys())
+    const heard = decodeNeighbor(bytes, facts()?.clusterId ?? '', keys())
     if (heard.kind === 'said') {
-      const taken = this.neighbours.take(heard.said, nowMs)
+      const taken = this.neighbours.take(heard.message, nowMs)
       if (taken === 'again') counts.replayed++
       return taken === 'new' || taken === 'unproven'
     }
@@ -84,7 +84,7 @@ export class Presence {
     return bytes
   }
 
-  private own(): Neighbour | null {
+  private own(): Neighbor | null {
     const facts = this.parts.facts()
     if (facts === null) return null
     const { name, udpPort, httpPort } = facts
@@ -104,7 +104,7 @@ export const addressesOn = ({ hosts }: Facts, link: Link): string[] =>
  * Returns one announce URL per tier, UDP first, so that clients fail over in order. Uses the client's IP
  * family if any replica has it.
  */
-export function tiersOf(replicas: readonly Neighbour[], v6: boolean): string[][] {
+export function tiersOf(replicas: readonly Neighbor[], v6: boolean): string[][] {
   const endpoints = (family6: boolean): { host: string; udpPort: number; httpPort: number }[] =>
     replicas.flatMap(({ addresses, udpPort, httpPort }) => {
       const host = addresses.find((address) => address.includes(':') === family6)

@@ -35,9 +35,9 @@ export type OpenOptions = ReplicaOptions & {
    */
   readonly onStatus?: (message: string) => void
   /** Source of network key updates. */
-  readonly keys?: { follow(take: (keys: readonly string[]) => void): void }
+  readonly keys?: { subscribe(take: (keys: readonly string[]) => void): void }
   /** Source of updates to the addresses in the peers file. */
-  readonly seedAddresses?: { follow(take: (addresses: readonly string[]) => void): void } | null
+  readonly seedAddresses?: { subscribe(take: (addresses: readonly string[]) => void): void } | null
   /** Source of replica certificate updates. */
   readonly certificates?: { follow(take: (pem: Pem) => void): void } | null
   /** Aborts a startup that is still waiting for other replicas. */
@@ -202,8 +202,8 @@ export const openReplica = ({
     if (event.kind === 'response' || event.kind === 'error') pending.delete(event.number)
   })
   signal?.addEventListener('abort', stopEarly)
-  keys?.follow((now) => worker.postMessage({ kind: 'keys', number: 0, keys: now }))
-  seedAddresses?.follow((now) => worker.postMessage({ kind: 'seedAddresses', number: 0, seedAddresses: now }))
+  keys?.subscribe((now) => worker.postMessage({ kind: 'keys', number: 0, keys: now }))
+  seedAddresses?.subscribe((now) => worker.postMessage({ kind: 'seedAddresses', number: 0, seedAddresses: now }))
   certificates?.follow((now) => worker.postMessage({ kind: 'certificates', number: 0, pem: now }))
   worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
   worker.on('exit', (code) => {

@@ -18,6 +18,6 @@ export const replicaPem = (
   trusted: readonly CertificateAuthority[] = [by],
   days = 30,
 ): Pem => ({
-  ...by.issue({ names: [name], days, from: Date.now() - AGE_DAYS * 86_400_000 }),
+  ...by.issue({ names: [name], days, notBeforeMs: Date.now() - AGE_DAYS * 86_400_000 }),
   ca: trusted.map((one) => one.pair.cert).join(''),
 })

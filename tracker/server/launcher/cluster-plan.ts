@@ -3,7 +3,7 @@
 
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
-import { shownValue } from '@skep/cli/options/manual.ts'
+import { formattedValue } from '@skep/cli/options/manual.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { type Configured, TABLE } from '../../config/table.ts'
@@ -98,7 +98,7 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
       args: [
         'tracker',
         ...(file === null ? [] : ['--config', file]),
-        ...given.flatMap((key) => flag(key, shownValue(TABLE, config, key))),
+        ...given.flatMap((key) => flag(key, formattedValue(TABLE, config, key))),
         ...Object.entries(own).flatMap(([key, value]) => flag(key as ConfigKey, value)),
       ],
     }

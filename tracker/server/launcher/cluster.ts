@@ -87,13 +87,13 @@ export async function runCluster(
   if (existsSync(join(config.dataDir, 'replica')))
     print(`${config.dataDir} also contains the data of a single-replica tracker, which this cluster does not use`)
   process.title = 'skep start'
-  STANDARD_OUTPUT.again = (lines, why) => print(`output lines dropped: ${lines}, ${why}`)
+  STANDARD_OUTPUT.onRecovered = (lines, why) => print(`output lines dropped: ${lines}, ${why}`)
   const signals = catchSignals()
-  if (signals.opening.aborted) return stoppedEarly()
+  if (signals.startupSignal.aborted) return stoppedEarly()
   print(`starting ${replicas} replicas; they serve requests once they have elected a leader`)
   const children = plans.map(spawnReplica)
   const failed = await untilServing(children, signals)
-  if (signals.opening.aborted) {
+  if (signals.startupSignal.aborted) {
     await stopAll(children, signals, false)
     return stoppedEarly()
   }

@@ -1,9 +1,9 @@
 // The flags that `skep start` has in addition to those of `skep tracker`, for shell completion.
 
 import { newCommand } from '@skep/cli/command.ts'
-import { type OwnFlag, ownFlags } from '@skep/cli/options/completion.ts'
+import { type ExtraFlag, extraFlags } from '@skep/cli/options/completion.ts'
 import { addAgentFlags } from './agent.ts'
 import { addReplicasFlag } from './cluster.ts'
 
-export const startFlags = (): readonly OwnFlag[] =>
-  ownFlags(addAgentFlags(addReplicasFlag(newCommand('skep start', ''))))
+export const startFlags = (): readonly ExtraFlag[] =>
+  extraFlags(addAgentFlags(addReplicasFlag(newCommand('skep start', ''))))

@@ -68,10 +68,10 @@ async function command(
   if (format === 'pretty') addAgentFlags(addReplicasFlag(parsed))
   await parsed.parseAsync(args, { from: 'user' })
   const configured = configOf(parsed, process.env, readOverrides)
-  const { config, print, warnings } = configured
-  if (print !== null) {
+  const { config, configText, warnings } = configured
+  if (configText !== null) {
     for (const warning of warnings) complain(warning)
-    process.stdout.write(print)
+    process.stdout.write(configText)
     return OK
   }
   const replicas = format === 'pretty' ? replicasOf(parsed) : 1
@@ -86,20 +86,20 @@ async function command(
   for (const warning of warnings) log.warn(warning)
   const signals = catchSignals()
   if (format === 'pretty') STANDARD_OUTPUT.write(startingMessage(config))
-  if (signals.opening.aborted) {
+  if (signals.startupSignal.aborted) {
     log.info('stopped')
     return OK
   }
-  const xdp = await offerXdp(config, configured.file, signals.opening)
+  const xdp = await offerXdp(config, configured.file, signals.startupSignal)
   let localAgent: LocalAgent | null = null
   try {
-    const { opening: signal } = signals
+    const { startupSignal: signal } = signals
     const running = await Promise.race([
       run({ setup: new Setup(configured), version: version(), log, signal, xdp }),
       signals.second,
     ])
     const early = Promise.race([running.failed, running.asked, signals.first]).then(() => false)
-    if (await Promise.race([early, running.serving.then(() => !signals.opening.aborted)])) {
+    if (await Promise.race([early, running.serving.then(() => !signals.startupSignal.aborted)])) {
       for (const warning of running.warnings) log.warn(warning)
       greet(running, await running.number(), config, log)
       if (agent !== null) {

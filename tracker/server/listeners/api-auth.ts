@@ -9,7 +9,7 @@ import { listingToken } from '../../admin/keys/network-key.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
-type Keys = { readonly keys: readonly string[]; follow(take: (keys: readonly string[]) => void): void }
+type Keys = { readonly keys: readonly string[]; subscribe(take: (keys: readonly string[]) => void): void }
 
 export class Callers {
   private readonly tokens: Pick<Tokens, 'shown'>
@@ -24,7 +24,7 @@ export class Callers {
       this.listingDigests = now.map((key) => digestOf(listingToken(key)))
     }
     take(keys.keys)
-    keys.follow(take)
+    keys.subscribe(take)
   }
 
   /**

@@ -39,7 +39,7 @@ export type RunningMember = MemberOperations & {
 }
 
 type Watched = {
-  readonly fault: string
+  readonly error: string
   /** Returns all warnings about the file, including `fault`. */
   warnings?(): string[]
   stop(): void
@@ -85,7 +85,7 @@ class ControlListener implements ControlledReplica {
     this.log = log.level === 'silent' ? log : log.child({}, { level: 'info' })
     const take = (now: readonly string[]): void => this.tokens.setRoot(now.map(controlToken))
     take(keys.keys)
-    keys.follow(take)
+    keys.subscribe(take)
   }
 
   /** Resolves when a stop or start is requested through the control API. */
@@ -175,15 +175,15 @@ class ControlListener implements ControlledReplica {
   }
 
   async status(): Promise<StatusMessage> {
-    const certificates = Object.entries(this.certificates()).map(([use, { expiresAt, fault }]) =>
-      create(CertificateSchema, { use, error: fault, expiresAt: BigInt(Math.floor(expiresAt / 1000)) }),
+    const certificates = Object.entries(this.certificates()).map(([use, { expiresAt, error }]) =>
+      create(CertificateSchema, { use, error: error, expiresAt: BigInt(Math.floor(expiresAt / 1000)) }),
     )
     const networkKeys = this.keys.keys.map(networkKeyName)
     const own = { networkKeys, certificates, draining: this.draining }
     const warnings = [this.keys, ...this.watched].flatMap(
       (file: Watched) =>
         file.warnings?.() ??
-        (file.fault === '' ? [] : [`${file.fault}. The previous content stays active`]),
+        (file.error === '' ? [] : [`${file.error}. The previous content stays active`]),
     )
     warnings.push(...(this.tls?.certificate.warnings() ?? []), ...(this.server?.warnings() ?? []))
     if (this.runningMember === null)

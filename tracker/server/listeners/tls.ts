@@ -20,9 +20,9 @@ export async function openTls(
   signal: AbortSignal,
 ): Promise<Tls | null> {
   if (tls === 'off' || tlsCert === null || tlsKey === null) return null
-  const tell = (warning: string): void => log.warn(warning)
-  const certificate = await openCertificate({ cert: tlsCert, key: tlsKey }, { signal, tell })
-  certificate.follow(({ names, expiresAt }) =>
+  const onWarning = (warning: string): void => log.warn(warning)
+  const certificate = await openCertificate({ cert: tlsCert, key: tlsKey }, { signal, onWarning })
+  certificate.subscribe(({ names, expiresAt }) =>
     log.info({ names, until: new Date(expiresAt).toISOString() }, 'TLS certificate reloaded'),
   )
   return { mode: tls, certificate, hsts }

@@ -61,14 +61,14 @@ export async function openPeersFile(
   signal: AbortSignal,
 ): Promise<WatchedFile<readonly string[]> | null> {
   if (path === null) return null
-  const found = await new SettledFile(path, MAX_FILE_BYTES).now(signal)
-  if (found.kind === 'fault') throw new ReplicaFailed('refused', `peers file ${path}: ${found.fault}`)
+  const found = await new SettledFile(path, MAX_FILE_BYTES).readNow(signal)
+  if (found.kind === 'fault') throw new ReplicaFailed('refused', `peers file ${path}: ${found.error}`)
   if (found.kind !== 'text') throw new ReplicaFailed('stopped', 'stopped during startup')
-  const read = (text: string): readonly string[] => readPeers(text, path)
+  const parse = (text: string): readonly string[] => readPeers(text, path)
   try {
-    const value = read(found.text)
+    const value = parse(found.text)
     return new WatchedFile({
-      ...{ what: 'peers file', paths: [path], mostBytes: MAX_FILE_BYTES, read, value },
+      ...{ label: 'peers file', paths: [path], maxBytes: MAX_FILE_BYTES, parse, value },
       stamps: [found.stamp],
     })
   } catch (error) {

@@ -23,7 +23,7 @@ export type OpenReplicaTls = {
   /** Number of trusted CA certificates. */
   readonly authorities: number
   /** The reason why the current files could not be activated, or '' if they are active. */
-  readonly fault: string
+  readonly error: string
   warnings(): string[]
   follow(take: (pem: Pem) => void): void
   stop(): void
@@ -49,7 +49,7 @@ export async function openReplicaTls(
     throw new CertificateError(fault)
   }
   const listeners = new Set<(pem: Pem) => void>()
-  watched.follow(({ pem: next }) => {
+  watched.subscribe(({ pem: next }) => {
     fault = errorOf(next as Pem)
     const same = next.cert === pem.cert && next.key === pem.key && next.ca === pem.ca
     if (fault !== '' || same) return
@@ -66,8 +66,8 @@ export async function openReplicaTls(
     get authorities() {
       return certificatesIn(pem.ca).length
     },
-    get fault() {
-      return watched.fault || fault
+    get error() {
+      return watched.error || fault
     },
     warnings: () => [
       ...watched.warnings(),

@@ -57,7 +57,7 @@ const sources = (replica: () => Promise<ReplicaFigures>): MetricSources => ({
   http: () => ({ ...httpCounts(), announces: 7, connectionsNow: 8, pendingNow: 0, waitingNow: 9 }),
   web: () => ({ ...webCounts(), offers: 13, socketsNow: 14 }),
   controlApi: () => ({ ...controlCounts(), wrongTokens: 2 }),
-  certificates: () => ({ public: { expiresAt: 1_800_000_000_000, fault: 'truncated file' } }),
+  certificates: () => ({ public: { expiresAt: 1_800_000_000_000, error: 'truncated file' } }),
   lostLines: () => 11,
   listFaults: () => ({ allow: '', deny: 'no such file' }),
   saves: () => ({ ageSeconds: 90, bytes: 4096, failures: 2 }),

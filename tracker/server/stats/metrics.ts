@@ -57,7 +57,7 @@ export type TableFigures = {
  * State of an active certificate: its expiry in Unix milliseconds, and why its current files could not be
  * loaded ('' if they were).
  */
-export type CertificateFigures = { readonly expiresAt: number; readonly fault: string }
+export type CertificateFigures = { readonly expiresAt: number; readonly error: string }
 
 export type MetricSources = {
   readonly version: string
@@ -211,7 +211,7 @@ export const METRICS: readonly Metric[] = [
   gauge(
     'skep_tls_certificate_error',
     '1 while the certificate files are unusable and the previous certificate stays active',
-    ofCertificates(({ fault }) => (fault === '' ? 0 : 1)),
+    ofCertificates(({ error }) => (error === '' ? 0 : 1)),
     'use',
   ),
   gauge(

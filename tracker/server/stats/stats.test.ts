@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { layer, type Source } from '@skep/cli/options/layers.ts'
+import { mergeLayers, type Source } from '@skep/cli/options/layers.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { TABLE } from '../../config/table.ts'
@@ -35,7 +35,7 @@ function world() {
 const config = (
   environment: Record<string, string> = {},
 ): { config: TrackerConfig; sources: ReadonlyMap<ConfigKey, Source> } => {
-  const layered = layer(TABLE, { flags: new Map(), environment, file: null })
+  const layered = mergeLayers(TABLE, { flags: new Map(), environment, file: null })
   assert.ok(layered.ok)
   return layered
 }

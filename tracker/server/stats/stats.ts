@@ -266,7 +266,7 @@ export const metricSourcesOf = (sources: StatsSources): MetricSources => ({
   web: sources.web,
   controlApi: sources.controlApi,
   certificates: sources.certificates,
-  lostLines: () => STANDARD_OUTPUT.lost,
+  lostLines: () => STANDARD_OUTPUT.droppedLines,
   listFaults: sources.listFaults,
   saves: sources.saves.figures,
   replica: async () => replicaFiguresOf(await sources.status()),

@@ -12,14 +12,14 @@ const EVENTS = {
   installed: (index: number) => `installed a received snapshot at index ${index}`,
   crash: (power: number) => (power === 1 ? 'POWER CUT' : 'KILLED'),
   exit: () => 'exits because its disk writes fail',
-  gone: () => 'exits permanently because it was removed',
+  removed: () => 'exits permanently because it was removed',
   lostDisk: () => 'DISK LOST',
-  swapInCopy: (batch: number) => `disk ROLLED BACK to batch ${batch}`,
-  doubles: (of: number) => `starts as a COPY of ${who(of)}`,
-  takes: (of: number) => `takes over the address of ${who(of)}`,
+  diskRolledBack: (batch: number) => `disk ROLLED BACK to batch ${batch}`,
+  copyStarted: (of: number) => `starts as a COPY of ${who(of)}`,
+  addressTaken: (of: number) => `takes over the address of ${who(of)}`,
   restoreOriginal: () => 'original disk RESTORED',
   refused: () => 'exits permanently because it runs from a copied disk',
-  stops: () => 'begins a graceful shutdown',
+  stopping: () => 'begins a graceful shutdown',
   stopped: () => 'has stopped',
   pause: () => 'PAUSED',
   resume: () => 'resumed',
@@ -29,8 +29,8 @@ const EVENTS = {
   repeated: (to: number, type: number, ...of: number[]) => `duplicates ${message(type, of)} to ${who(to)}`,
   role: (role: number, term: number, leader: number) =>
     `is ${ROLES[role]} of term ${term}, leader ${leader === 0 ? 'unknown' : who(leader)}`,
-  isLeader: (term: number) => `becomes LEADER of term ${term}`,
-  leadsNoMore: (term: number) => `steps down in term ${term}`,
+  elected: (term: number) => `becomes LEADER of term ${term}`,
+  steppedDown: (term: number) => `steps down in term ${term}`,
   write: (entries: number, last: number) => `writes ${entries} entries, up to ${last}`,
   written: (last: number) => `has written up to ${last}`,
   apply: (index: number, term: number, crc: number) => `applies ${index}/${term} (${hex(crc)})`,
@@ -57,7 +57,7 @@ const EVENTS = {
   networkConditions: (loss: number, repeat: number, reorder: number, jitter: number) =>
     `network conditions: loss ${loss} %, duplication ${repeat} %, reordering ${reorder} %, jitter ${jitter} ms`,
   heal: () => 'all faults are cleared',
-  isFaultFree: () => 'recovered: all members serve requests and have equal tables',
+  recovered: () => 'recovered: all members serve requests and have equal tables',
 } as const
 export type EventKind = keyof typeof EVENTS
 

@@ -277,8 +277,8 @@ class SimulatedMember implements Member {
         clusterVersion: () => environment.store.clusterVersion,
         preference: (id) => this.roster!.preference(id),
         onLeading: (leads) => {
-          environment.note(leads ? 'leads' : 'leadsNoMore', this.term)
-          this.incarnations!.leads(leads, (id, nonce) => this.network.isConnected(id, nonce))
+          environment.note(leads ? 'elected' : 'steppedDown', this.term)
+          this.incarnations!.onLeadershipChange(leads, (id, nonce) => this.network.isConnected(id, nonce))
           if (!leads) this.transfers?.retainOnly(null)
         },
         onConfState: (confState, entry) => this.configured(confState, entry),

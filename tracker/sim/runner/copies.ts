@@ -131,7 +131,7 @@ export class Copies {
   private swapInCopy(number: number, { disk, batch }: Copy): VirtualDisk {
     const { cluster } = this.o
     const node = cluster.node(number)
-    cluster.trace.note(number, 'setBack', batch)
+    cluster.trace.note(number, 'diskRolledBack', batch)
     cluster.down(node, 'process')
     const own = node.disk
     node.disk = disk.copy()
@@ -147,7 +147,7 @@ export class Copies {
       done()
       return
     }
-    cluster.trace.note(number, 'putBack')
+    cluster.trace.note(number, 'restoreOriginal')
     Object.assign(node, { disk: own, copied: false, lost: false })
     cluster.start(number)
     this.expectReadmitted(number, 'restarted from its original disk after its copy was rejected', done)
@@ -179,9 +179,9 @@ export class Copies {
     if (node === null) return null
     node.copied = true
     node.copyOf = number
-    cluster.trace.note(node.number, 'doubles', number)
+    cluster.trace.note(node.number, 'copyStarted', number)
     if (takes) {
-      cluster.trace.note(node.number, 'takes', number)
+      cluster.trace.note(node.number, 'addressTaken', number)
       cluster.connections.take(number, node.number)
     }
     cluster.start(node.number)

@@ -13,7 +13,7 @@ const FAULTS = {
   powerCut: 3,
   killLeader: 3,
   powerCutAll: 1,
-  standStill: 2,
+  pause: 2,
   isolate: 2,
   isolateLeader: 5,
   partition: 2,
@@ -23,7 +23,7 @@ const FAULTS = {
   slowDisk: 2,
   fullDisk: 1,
   failingDisk: 1,
-  landingDisk: 1,
+  failingDiskWithWrite: 1,
   jumpClock: 1,
   loseDisk: 2,
   members: 2,
@@ -114,7 +114,7 @@ export class Faults {
     this.plan = plan
     this.random = random
     this.weights = plan.kinds.flatMap((kind) => new Array<Fault>(FAULTS[kind]).fill(kind))
-    this.copies = plan.kinds.some((k) => k === 'rollBack' || k === 'double')
+    this.copies = plan.kinds.some((k) => k === 'rollBack' || k === 'duplicate')
       ? new Copies({
           ...{ cluster, random },
           isFaultFree: () => this.active === 0,
@@ -144,7 +144,7 @@ export class Faults {
     const end =
       kind === 'restore'
         ? null
-        : kind === 'rollBack' || kind === 'double'
+        : kind === 'rollBack' || kind === 'duplicate'
           ? this.copy(kind)
           : this.startFault(kind)
     this.startedCount++
@@ -154,7 +154,7 @@ export class Faults {
     const usurped = kind === 'isolateLeader' && this.random.chance(0.5)
     const lasts = usurped ? LEADER_REPLACEMENT_MS + this.random.below(LEADER_REPLACEMENT_MS) : this.drawDuration()
     // Two-phase faults must last long enough for their second phase to be undone too.
-    const ms = kind === 'twice' ? DOUBLE_ELECTION_MS : kind === 'ambush' ? 2 * EARLY_VOTE_MS + lasts : lasts
+    const ms = kind === 'doubleElection' ? DOUBLE_ELECTION_MS : kind === 'earlyVote' ? 2 * EARLY_VOTE_MS + lasts : lasts
     this.cluster.clock.after(ms, () => {
       this.active--
       if (!this.stopped) end()
@@ -166,7 +166,7 @@ export class Faults {
   }
 
   /** Starts a fault. Returns the function that ends it, or null if none is needed. */
-  private startFault(kind: Exclude<Fault, 'rollBack' | 'double' | 'restore'>): (() => void) | null {
+  private startFault(kind: Exclude<Fault, 'rollBack' | 'duplicate' | 'restore'>): (() => void) | null {
     const { cluster, random } = this
     const living = cluster.nodesWithDisk()
     const one = random.pick(living)
@@ -183,7 +183,7 @@ export class Faults {
         return this.crash([leader], random.pick(['process', 'power']))
       case 'powerCutAll':
         return this.crash(living, 'power')
-      case 'standStill':
+      case 'pause':
         cluster.pause(one)
         return () => cluster.resume(one)
       case 'isolate':
@@ -194,7 +194,7 @@ export class Faults {
         return this.separate(random.shuffle([...living]).slice(0, 1 + random.below(living.length - 1)))
       case 'oneWay':
         return this.oneWay(random.chance(0.5) ? leader : one)
-      case 'clog':
+      case 'stallLink':
         return this.stallLink(one)
       case 'storm':
         return this.storm()
@@ -205,9 +205,9 @@ export class Faults {
         return this.breakDisk(one, 'full')
       case 'failingDisk':
         return this.breakDisk(one, 'fails')
-      case 'landingDisk':
+      case 'failingDiskWithWrite':
         return this.breakDisk(one, 'fails-but-lands')
-      case 'jump':
+      case 'jumpClock':
         cluster.jumpClock(one, random.below(JUMP_MS))
         return null
       case 'loseDisk':
@@ -218,9 +218,9 @@ export class Faults {
       case 'members':
         this.changeMembers()
         return null
-      case 'ambush':
+      case 'earlyVote':
         return this.earlyVote(leader)
-      case 'twice':
+      case 'doubleElection':
         return this.doubleElection(leader)
       case 'interrupt':
         return this.pollUntil(
@@ -236,7 +236,7 @@ export class Faults {
     }
   }
 
-  private copy(kind: 'rollBack' | 'double'): null {
+  private copy(kind: 'rollBack' | 'duplicate'): null {
     const { cluster, copies, random } = this
     const leader = cluster.leader()
     const one = leader !== 0 && random.chance(0.3) ? leader : random.pick(cluster.nodesWithDisk())
@@ -247,7 +247,7 @@ export class Faults {
       this.exclusive = false
       cluster.postponeUpgrades = false
     }
-    if (kind === 'double') copies!.duplicate(one, over)
+    if (kind === 'duplicate') copies!.duplicate(one, over)
     else
       copies!.rollBack(one, () => {
         over()
@@ -435,7 +435,7 @@ export class Faults {
   private setNetworkConditions({ loss, repeat, reorder, jitterMs }: Plan['networkConditions']): void {
     const { cluster } = this
     cluster.connections.network.weather = { delayMs: 0.2, jitterMs, loss, repeat, reorder }
-    cluster.trace.note(0, 'weather', 100 * loss, 100 * repeat, 100 * reorder, jitterMs)
+    cluster.trace.note(0, 'networkConditions', 100 * loss, 100 * repeat, 100 * reorder, jitterMs)
   }
 
   private breakDisk(one: number, fault: 'full' | 'fails' | 'fails-but-lands'): (() => void) | null {

@@ -159,13 +159,13 @@ export const describeFailure = (run: Run, outcome: Outcome): string =>
 
 /** Events counted in the summary, which shows whether the runs exercised them. */
 const SUMMARY_EVENTS: readonly (readonly [EventKind, string])[] = [
-  ['leads', 'reigns'],
+  ['elected', 'elections'],
   ['restored', 'starts'],
   ['crash', 'crashes'],
   ['stopped', 'clean stops'],
   ['lostDisk', 'lost disks'],
-  ['setBack', 'disk rollbacks'],
-  ['doubles', 'duplicated members'],
+  ['diskRolledBack', 'disk rollbacks'],
+  ['copyStarted', 'duplicated members'],
   ['refused', 'rejected copies'],
   ['exit', 'exits after disk failures'],
   ['snapshot', 'snapshots'],

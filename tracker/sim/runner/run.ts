@@ -72,7 +72,7 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
   const random = new Random(options.seed)
   const plan = drawPlan(random, options.faults)
   const expires = random.chance(0.2)
-  const jumps = plan.kinds.includes('jump')
+  const jumps = plan.kinds.includes('jumpClock')
   const cluster = new Cluster({
     seed: random.word(),
     members: options.members,
@@ -173,6 +173,6 @@ export const heal = async (cluster: Cluster): Promise<number> => {
   for (const { number, copied, lost } of cluster.nodes)
     if (copied && !lost) checkers.fail(`m${number} restarted from an older copy of its disk and was admitted`)
   if (checkers.violation === null) checkers.checkFinalState(cluster.members(), cluster.passkeys.acknowledged)
-  cluster.trace.note(0, 'calm')
+  cluster.trace.note(0, 'recovered')
   return clock.now() - from
 }

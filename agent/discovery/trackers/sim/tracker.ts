@@ -24,11 +24,11 @@ export type FakeTracker = {
   readonly udp: string
   readonly http: string
   /** Announces received, oldest first. */
-  readonly heard: RecordedAnnounce[]
+  readonly announces: RecordedAnnounce[]
   /** Number of datagrams received, including dropped ones. */
   datagrams: number
   /** Resolves to the first announce, past or future, that matches the predicate. */
-  until(predicate: (one: RecordedAnnounce) => boolean): Promise<RecordedAnnounce>
+  waitForAnnounce(predicate: (one: RecordedAnnounce) => boolean): Promise<RecordedAnnounce>
   /**
    * Intercepts a UDP request. Return undefined for the normal response, bytes to send instead, or null to
    * drop it.
@@ -51,7 +51,7 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
     const name = `${one.from} ${one.port}`
     if (one.event === 'stopped') swarm.delete(name)
     else swarm.set(name, { address: one.from, port: one.port })
-    tracker.heard.push(one)
+    tracker.announces.push(one)
     for (const check of waiting) check()
     return [...swarm].filter(([other]) => other !== name).map(([, peer]) => peer)
   }
@@ -60,9 +60,9 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
   await once(socket, 'listening')
   socket.on('message', (bytes, { address, port }) => {
     tracker.datagrams++
-    const own = tracker.onUdp(bytes)
-    const answer = own === undefined ? udpResponse(bytes, address, announce) : own
-    if (answer !== null) socket.send(answer, port, address)
+    const hookResponse = tracker.onUdp(bytes)
+    const response = hookResponse === undefined ? udpResponse(bytes, address, announce) : hookResponse
+    if (response !== null) socket.send(response, port, address)
   })
   const server = createServer((request, response) => {
     if (tracker.onHttp(request.url!, response)) return
@@ -84,15 +84,15 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
   })
   server.listen(0, host)
   await once(server, 'listening')
-  const shown = host.includes(':') ? `[${host}]` : host
+  const urlHost = host.includes(':') ? `[${host}]` : host
   const tracker: FakeTracker = {
-    udp: `udp://${shown}:${socket.address().port}/announce`,
-    http: `http://${shown}:${(server.address() as AddressInfo).port}/announce`,
-    ...{ heard: [], datagrams: 0, onUdp: () => undefined, onHttp: () => false },
-    until: (predicate) =>
+    udp: `udp://${urlHost}:${socket.address().port}/announce`,
+    http: `http://${urlHost}:${(server.address() as AddressInfo).port}/announce`,
+    ...{ announces: [], datagrams: 0, onUdp: () => undefined, onHttp: () => false },
+    waitForAnnounce: (predicate) =>
       new Promise((resolve) => {
         const check = (): void => {
-          const found = tracker.heard.find(predicate)
+          const found = tracker.announces.find(predicate)
           if (found === undefined) return
           waiting.delete(check)
           resolve(found)

@@ -144,13 +144,13 @@ export class ProxiedPort {
     const from = i * inbox.strideWords * 4
     const length = inbox.lengths[i * 16 + 14]!
     const head = header.read(inbox.bytes, from, length)
-    const { toGroup } = header
-    if (head === 0 || (toGroup && header.arrivedMs < 0)) {
+    const { isToMulticast } = header
+    if (head === 0 || (isToMulticast && header.arrivedMs < 0)) {
       counts[PROXIED_MALFORMED]!++
       return
     }
     counts[PROXIED]!++
-    const side = this.sides[toGroup ? 1 : 0]
+    const side = this.sides[isToMulticast ? 1 : 0]
     const j = side.count++
     const to = side.inbox
     const t = j * ADDRESS_WORDS

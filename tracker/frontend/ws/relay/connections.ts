@@ -8,7 +8,7 @@ import {
   FRAME,
   type Frame,
   NAMEPLATE_LENGTH,
-  TO,
+  TARGET,
 } from '@skep/wire/agent/agent-relay.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 
@@ -43,7 +43,7 @@ export type Callee = {
 export const parseCallTarget = (
   message: Uint8Array,
 ): { readonly who: string; readonly first: Uint8Array } | null => {
-  const bytes = message[0] === TO.key ? 33 : message[0] === TO.plate ? 1 + NAMEPLATE_LENGTH : 0
+  const bytes = message[0] === TARGET.key ? 33 : message[0] === TARGET.nameplate ? 1 + NAMEPLATE_LENGTH : 0
   if (bytes === 0 || message.length <= bytes) return null
   return { who: String.fromCharCode(...message.subarray(0, bytes)), first: message.subarray(bytes) }
 }
@@ -60,7 +60,7 @@ export class ConnectedAgents {
    * connection with the same key is presumably dead, and its `replaced` callback is called.
    */
   hold(key: Uint8Array, send: (frame: Uint8Array) => void, replaced: () => void): ConnectedAgent {
-    const who = String.fromCharCode(TO.key, ...key)
+    const who = String.fromCharCode(TARGET.key, ...key)
     const agent = new ConnectedAgent(who, send, replaced)
     this.agents.get(who)?.replaced()
     this.agents.set(who, agent)
@@ -79,7 +79,7 @@ export class ConnectedAgents {
   }
 
   private findByPairingCode(who: string): ConnectedAgent | undefined {
-    if (who.charCodeAt(0) !== TO.plate) return undefined
+    if (who.charCodeAt(0) !== TARGET.nameplate) return undefined
     for (const agent of this.agents.values()) if (agent.plate === who) return agent
     return undefined
   }
@@ -133,8 +133,8 @@ export class ConnectedAgent {
         caller?.ended(code >= 4000 && code < 5000 ? code : INTERNAL_ERROR, reason)
         return true
       }
-      case FRAME.plate:
-        this.plate = body.length === NAMEPLATE_LENGTH ? String.fromCharCode(TO.plate, ...body) : ''
+      case FRAME.nameplate:
+        this.plate = body.length === NAMEPLATE_LENGTH ? String.fromCharCode(TARGET.nameplate, ...body) : ''
         return body.length === NAMEPLATE_LENGTH || body.length === 0
       default:
         return false

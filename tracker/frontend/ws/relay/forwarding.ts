@@ -57,7 +57,7 @@ export class AgentCalls {
   call(message: Uint8Array, caller: Caller, nowMs: number): Callee {
     const noAgent = { hear() {}, ended() {} }
     if (this.reachable.size === 0 || this.outgoing.size >= MAX_CALLS) {
-      caller.ended(RELAY_CLOSE.nobody, 'this agent is not connected')
+      caller.ended(RELAY_CLOSE.agentNotFound, 'this agent is not connected')
       return noAgent
     }
     const channel = ++this.last
@@ -129,7 +129,7 @@ export class AgentCalls {
     }
     if (kind === NOT_FOUND) {
       outgoing.awaited.delete(from)
-      if (outgoing.awaited.size === 0) this.end(channel, RELAY_CLOSE.nobody, 'this agent is not connected')
+      if (outgoing.awaited.size === 0) this.end(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
       return
     }
     outgoing.home = from
@@ -164,6 +164,6 @@ export class AgentCalls {
   sweep(nowMs: number): void {
     for (const [channel, { home, askedMs }] of this.outgoing)
       if (home === 0 && nowMs - askedMs > LOOKUP_TIMEOUT_MS)
-        this.end(channel, RELAY_CLOSE.nobody, 'this agent is not connected')
+        this.end(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
   }
 }

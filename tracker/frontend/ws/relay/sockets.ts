@@ -142,7 +142,7 @@ export class AgentSockets {
         counts.agents++
         client.known = true
         connected = this.lines.hold(proof.key, send, () => webSocket.terminate())
-        send(encodeFrame(FRAME.beat, 0, EMPTY))
+        send(encodeFrame(FRAME.heartbeat, 0, EMPTY))
       }
     })
     webSocket.once('close', () => {
@@ -166,7 +166,7 @@ export class AgentSockets {
     const caller = {
       hear: (bytes: Uint8Array) => this.send(webSocket, bytes, UI_UNREAD_BYTES),
       ended: (code: number, reason: string) => {
-        if (code === RELAY_CLOSE.nobody) counts.agentCallsLost++
+        if (code === RELAY_CLOSE.agentNotFound) counts.agentCallsLost++
         close(webSocket, code, reason)
       },
     }
@@ -226,7 +226,7 @@ export class AgentSockets {
       client.answered = false
       webSocket.ping()
       if (known && webSocket.protocol === AGENT_PROTOCOL)
-        this.send(webSocket, encodeFrame(FRAME.beat, 0, EMPTY), AGENT_UNREAD_BYTES)
+        this.send(webSocket, encodeFrame(FRAME.heartbeat, 0, EMPTY), AGENT_UNREAD_BYTES)
     }
   }
 

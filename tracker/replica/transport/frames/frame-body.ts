@@ -205,8 +205,9 @@ const REJECTION_CODES = [
 
 const MAX_MESSAGE_LENGTH = 1000
 
-export const encodeRejection = (rejection: Rejection): Uint8Array =>
-  json({ ...rejection, message: rejection.message.slice(0, MAX_MESSAGE_LENGTH) })
+/** Encodes a rejection as JSON. The message is sent under the key `sentence`, which older releases read. */
+export const encodeRejection = ({ message, ...rest }: Rejection): Uint8Array =>
+  json({ ...rest, sentence: message.slice(0, MAX_MESSAGE_LENGTH) })
 
 /** Encodes a complete REFUSED frame, for a peer that is rejected before it has identified itself. */
 export const rejectionFrame = (rejection: Rejection): Uint8Array => {
