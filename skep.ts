@@ -111,7 +111,7 @@ async function completions(args: string[]): Promise<number> {
 }
 
 async function run(args: string[]): Promise<number> {
-  if (process.env.XDP_USER) (await import('./tracker/frontend/udp/xdp/capabilities.ts')).becomeUser(args[0] === 'tracker')
+  if (process.env.XDP_USER) (await import('./tracker/frontend/udp/xdp/capabilities.ts')).switchUser(args[0] === 'tracker')
   const { version } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
   if (args[1] === '--version' || args[1] === '-V') args = ['--version']
   const program = newCommand('skep', 'A BitTorrent tracker cluster that survives losing a machine.')

@@ -706,7 +706,7 @@ export class TorrentHandle {
     const pieces = run?.torrent.havePieces ?? -1
     if (row !== null && row.peers === 0 && this.isIdle(row) && pieces === this.rowPieces) return row
     this.rowPieces = pieces
-    const { record, contents, stoppedHave: stoppedHave, state, failure } = this
+    const { record, contents, stoppedHave, state, failure } = this
     const checkProgress = run?.checkProgress ?? this.checkProgress
     const swarm = this.discovery?.trackers() ?? []
     const peers = run?.torrent.peers.size ?? this.magnet?.connections.size ?? 0

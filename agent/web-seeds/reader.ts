@@ -143,7 +143,7 @@ export class Reader {
     }
     // A signal for each request: listeners on the reader's own signal would pile up.
     const signal = AbortSignal.any([this.closing.signal])
-    const { response: response } = await this.withTimeout(
+    const { response } = await this.withTimeout(
       open(urlOf(url, contents, file), { addressPolicy, agents, headers, signal }),
     )
     const range = rangeOf(response, from, size, this.host)

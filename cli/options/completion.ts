@@ -27,7 +27,7 @@ export type ExtraFlag = {
 
 /** Returns the flags of `command`, all of which must be long flags that take a value. */
 export const extraFlags = (command: Command): readonly ExtraFlag[] =>
-  command.options.map(({ long, description }) => ({ flag: long!.slice(2), description: description }))
+  command.options.map(({ long, description }) => ({ flag: long!.slice(2), description }))
 
 /** Implements `skep completion SHELL`. */
 export async function completionCommand<C>(args: string[], program: Program<C>): Promise<number> {

@@ -9,7 +9,7 @@ import { udpWarnings } from '../../tracker/server/components.ts'
 
 const parsedError = (udpEngine: string, queues: number, why = ''): string | null => {
   const config = { udpEngine, udpInterface: 'eth0', udpPort: 6969, udpWorkers: 2 } as TrackerConfig
-  const udp = { receiveBufferBytes: [], xdp: { queues, faults: [] }, ports: { proxiedUdp: 5557 } }
+  const udp = { receiveBufferBytes: [], xdp: { queues, errors: [] }, ports: { proxiedUdp: 5557 } }
   return xdpErrorOf(udpWarnings(config, udp, why))
 }
 

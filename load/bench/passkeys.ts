@@ -3,7 +3,7 @@
 // passkey is accepted, a peer is stored, or the timing reveals how much of a passkey is correct.
 
 import { randomBytes, randomFillSync } from 'node:crypto'
-import { Gate } from '@skep/tracker/frontend/auth/authenticator.ts'
+import { Authenticator } from '@skep/tracker/frontend/auth/authenticator.ts'
 import { encodePasskey } from '@skep/tracker/frontend/auth/passkey.ts'
 import { LocalReplica } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { packetBench } from '@skep/tracker/frontend/udp/fuzz.case.case.ts'
@@ -98,7 +98,7 @@ function times(): Map<string, number> {
     passkey[offset]! ^= 1
     return passkey.toString('base64url')
   }
-  const judge = new UdpPasskeys(store, new Gate(store))
+  const judge = new UdpPasskeys(store, new Authenticator(store))
   const cases = Object.entries({
     right: passkeys[7]!,
     'right, another one': passkeys[8]!,
@@ -115,7 +115,7 @@ function times(): Map<string, number> {
   for (let round = 0; round < ROUNDS; round++)
     for (const { inbox, seen } of cases.toSorted(() => below(3) - 1)) {
       const began = process.hrtime.bigint()
-      for (let i = 0; i < BLOCK; i++) judge.judge(inbox, 0)
+      for (let i = 0; i < BLOCK; i++) judge.authenticate(inbox, 0)
       if (round > ROUNDS / 10) seen.push(Number(process.hrtime.bigint() - began) / BLOCK)
     }
   return new Map(cases.map(({ name, seen }) => [name, seen.sort((a, b) => a - b)[seen.length >> 1]!]))
@@ -125,7 +125,7 @@ const print = (line: string): void => void process.stdout.write(`${line}\n`)
 const began = performance.now()
 const accepted = tryForged()
 const seconds = (performance.now() - began) / 1000
-const stored = store.peerCount + bench.parked
+const stored = store.peerCount + bench.pendingCount
 print(`${forged} forged passkeys in ${seconds.toFixed(1)} s: ${accepted} let in, ${stored} peers stored`)
 const found = times()
 const right = found.get('right')!

@@ -4,8 +4,8 @@
 // tracker.
 
 import { ANNOUNCE, EVENT_STARTED, swap } from '@skep/tracker/frontend/udp/protocol/constants.ts'
-import { Packets } from '@skep/tracker/frontend/udp/protocol/packet.ts'
-import { Pending } from '@skep/tracker/frontend/udp/protocol/pending.ts'
+import { PacketHandler } from '@skep/tracker/frontend/udp/protocol/packet.ts'
+import { PendingCommits } from '@skep/tracker/frontend/udp/protocol/pending.ts'
 import { counterBuffer, countsOf } from '@skep/tracker/frontend/udp/socket/counters.ts'
 import { ADDRESS_WORDS, Inbox, Outbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
 import { bootstrappedTable } from '@skep/tracker/swarm/bootstrap.case.ts'
@@ -25,10 +25,10 @@ const [peers = 100_000, responses = 1_000_000] = process.argv.slice(2).map(Numbe
 const { store, apply } = bootstrappedTable(limitsFor(2 ** 30, false))
 const ids = new ConnectionIds(store)
 const ring = new ChangeRing(changeRingBuffer(1024))
-const pending = new Pending(ring.slots, 0)
-const packets = new Packets({
+const pending = new PendingCommits(ring.slots, 0)
+const packets = new PacketHandler({
   ...{ store, ids, ring, pending, announcer: new Announcer(store, 1), counts: countsOf(counterBuffer()) },
-  ...{ touches: new WordRing(ringBuffer(1024)), seed: 1, answerBytes: 1200, requestTimeoutMs: 1000, budget: null },
+  ...{ refreshes: new WordRing(ringBuffer(1024)), seed: 1, maxResponseBytes: 1200, requestTimeoutMs: 1000, rateLimiter: null },
 })
 const [inbox, outbox] = [new Inbox(4, BATCH), new Outbox(4, BATCH, 1200)]
 const writer = new BatchWriter(1 << 16)
@@ -59,7 +59,7 @@ function writeRequest(i: number, peer: number, event: number): void {
 
 function handleBatch(): void {
   outbox.count = 0
-  packets.ahead.ofDatagrams(inbox, 0, BATCH)
+  packets.prefetcher.prefetchDatagrams(inbox, 0, BATCH)
   for (let i = 0; i < BATCH; i++) {
     const length = packets.handle(inbox, i, outbox, 0)
     if (length > 0) outbox.reply(inbox, i, length)

@@ -7,8 +7,8 @@ import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { addFlags, configOf } from '@skep/cli/options/flags.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { parseMilliseconds } from '@skep/cli/options/values.ts'
-import type { Found } from '../multicast/common/discovery-client.ts'
-import { linksNow } from '../multicast/common/links.ts'
+import type { DiscoveredCluster } from '../multicast/common/discovery-client.ts'
+import { currentLinks } from '../multicast/common/links.ts'
 import { discoverTrackers } from '../multicast/discovery/discover.ts'
 import { DISCOVER_KEYS, TABLE } from '../multicast/common/options.ts'
 
@@ -30,7 +30,7 @@ export async function discoverCommand(args: string[]): Promise<number> {
   const timeoutMs = parseMilliseconds(timeout)
   if (timeoutMs === null || timeoutMs <= 0 || timeoutMs > MAX_TIMEOUT_MS)
     throw new UsageError(`--timeout is "${timeout}": it must be a duration such as 500ms or 5s, at most 10m`)
-  const links = linksNow(config.interfaces)
+  const links = currentLinks(config.interfaces)
   const names = links.map(({ name }) => name).join(', ')
   if (links.length === 0) {
     complain(
@@ -40,21 +40,21 @@ export async function discoverCommand(args: string[]): Promise<number> {
     )
     return UNAVAILABLE
   }
-  let why = `no tracker responded on ${names}`
+  let reason = `no tracker responded on ${names}`
   const found = await discoverTrackers(links, config, timeoutMs).catch((error: Error) => {
-    why = `cannot send on ${names}: ${error.message}`
+    reason = `cannot send on ${names}: ${error.message}`
     return []
   })
   if (json === true) process.stdout.write(`${JSON.stringify(found, null, 2)}\n`)
   else process.stdout.write(found.map(formatCluster).join('\n'))
   if (found.length > 0) return OK
   complain(
-    `${why}. Check that each replica has a sidecar on that network (${skepCommand()} multicast) and that this machine's firewall allows UDP from port ${(config.group ?? config.group6)?.port}, or try another --interface`,
+    `${reason}. Check that each replica has a sidecar on that network (${skepCommand()} multicast) and that this machine's firewall allows UDP from port ${(config.group ?? config.group6)?.port}, or try another --interface`,
   )
   return UNAVAILABLE
 }
 
-function formatCluster({ cluster, leader, leaderId, members, announceList }: Found): string {
+function formatCluster({ cluster, leader, leaderId, members, announceList }: DiscoveredCluster): string {
   const urls = announceList.map((tier) => `  ${tier.join('\n  ')}\n`).join('')
   const names = members.join(', ')
   if (cluster === '') return `tracker ${names}, found by DNS-SD\n${urls}`

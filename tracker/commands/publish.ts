@@ -17,12 +17,12 @@ import type { PublishResponse } from '@skep/wire/proto/gen/skep/tracker/v1/track
 import { announceUrls } from './swarms/announce-urls.ts'
 import {
   addConnectionFlags,
-  authenticatedService,
+  authenticatedClient,
   type ConnectionOptions,
   connectionOptionsOf,
 } from './swarms/connection-options.ts'
 import { matchesPublication, publishedText, publishRequest } from './swarms/publication.ts'
-import { CallError, Service } from './swarms/api-client.ts'
+import { CallError, FailoverClient } from './swarms/api-client.ts'
 import { swarmJson } from './swarms/json.ts'
 
 /** Default listen port of BitTorrent clients. */
@@ -30,7 +30,7 @@ const DEFAULT_PEER_PORT = 6881
 const MAX_FILES = 10_000
 
 /** Flags for shell completion. */
-export const PUBLISH_WORDS = [
+export const PUBLISH_COMPLETIONS = [
   '--http',
   '--port',
   '--passkey',
@@ -106,43 +106,43 @@ type Publish = (
 ) => Promise<PublishResponse>
 type Publisher = { readonly publish: Publish; readonly urls: readonly string[] }
 
-async function openPublisher(given: ConnectionOptions, { replace }: Options): Promise<Publisher> {
-  const urls = await announceUrls(given.urls)
+async function openPublisher(connection: ConnectionOptions, { replace }: Options): Promise<Publisher> {
+  const urls = await announceUrls(connection.urls)
   if (replace === true) {
-    const service = await authenticatedService(given, 'control')
-    return { urls, publish: (request) => service.ask((client) => client.publish(request)) }
+    const service = await authenticatedClient(connection, 'control')
+    return { urls, publish: (request) => service.call((client) => client.publish(request)) }
   }
-  const service = new Service(given)
+  const service = new FailoverClient(connection)
   return {
     urls,
     publish: (request) =>
       service
-        .ask((client) => client.publish(request))
+        .call((client) => client.publish(request))
         .catch((error: unknown) => {
-          if (!(error instanceof CallError) || !TOKEN_HELPS.includes(error.code)) throw error
-          return publishUnlessKnown(given, request, error)
+          if (!(error instanceof CallError) || !CODES_TO_RETRY_WITH_TOKEN.includes(error.code)) throw error
+          return publishWithToken(connection, request, error)
         }),
   }
 }
 
 /** Errors that a token can overcome: publishing requires one, or this address is rate-limited. */
-const TOKEN_HELPS: readonly Code[] = [Code.Unauthenticated, Code.ResourceExhausted]
+const CODES_TO_RETRY_WITH_TOKEN: readonly Code[] = [Code.Unauthenticated, Code.ResourceExhausted]
 
 /**
  * Publishes with the token. That would overwrite an existing registration, so check for a conflicting one
  * first.
  */
-async function publishUnlessKnown(
-  given: ConnectionOptions,
+async function publishWithToken(
+  connection: ConnectionOptions,
   request: Parameters<Publish>[0],
-  refusal: CallError,
+  rejection: CallError,
 ): Promise<PublishResponse> {
-  const service = await authenticatedService(given, 'control').catch((error: unknown) => {
+  const service = await authenticatedClient(connection, 'control').catch((error: unknown) => {
     if (!(error instanceof CallError)) throw error
-    throw new CallError(`${refusal.message}; ${error.message}`, refusal.exitCode, refusal.code)
+    throw new CallError(`${rejection.message}; ${error.message}`, rejection.exitCode, rejection.code)
   })
   const filter = Buffer.from(request.infoHash).toString('hex')
-  const { swarms } = await service.ask((client) => client.listSwarms({ filter }))
+  const { swarms } = await service.call((client) => client.listSwarms({ filter }))
   const existing = swarms.find(({ infoHash }) => Buffer.from(infoHash).equals(request.infoHash))?.publication
   if (existing !== undefined && !matchesPublication(request, existing))
     throw new CallError(
@@ -150,7 +150,7 @@ async function publishUnlessKnown(
       FAILURE,
       Code.AlreadyExists,
     )
-  return await service.ask((client) => client.publish(request))
+  return await service.call((client) => client.publish(request))
 }
 
 /** Publishes a .torrent file. A hybrid torrent has two swarms, and both are published. */
@@ -168,10 +168,10 @@ async function publishFile(
     for (const infoHash of swarmHashes(metainfo)) {
       const request = { ...publishRequest(metainfo, infoHash, port), passkey }
       const response = await publish(request)
-      const asSaid = matchesPublication(request, response.publication!)
-      results.push({ file, ...swarmJson({ ...response, infoHash }), known: response.known, asSaid, magnet })
-      const { what, swarm, seeder } = publishedText(request, response)
-      for (const line of [what, seeder, swarm]) if (!lines.includes(line)) lines.push(line)
+      const matchesRequest = matchesPublication(request, response.publication!)
+      results.push({ file, ...swarmJson({ ...response, infoHash }), known: response.known, asSaid: matchesRequest, magnet })
+      const { summary, swarm, seeder } = publishedText(request, response)
+      for (const line of [summary, seeder, swarm]) if (!lines.includes(line)) lines.push(line)
     }
     if (json !== true) process.stdout.write(`${lines.join('\n')}\n  ${magnet}\n`)
     if (metainfo.tiers.length === 0)
@@ -188,14 +188,14 @@ async function publishFile(
 
 /** Reads and parses a .torrent file. Rejects with `CallError`. */
 async function readTorrent(path: string): Promise<Metainfo> {
-  const refused = (why: string): CallError => new CallError(why, FAILURE, Code.InvalidArgument)
+  const invalidFile = (reason: string): CallError => new CallError(reason, FAILURE, Code.InvalidArgument)
   // Read as a stream so that pipes work. At most one byte beyond the size limit is read.
   const bytes = await Array.fromAsync(createReadStream(path, { end: METAINFO_LIMITS.bytes }))
     .then((chunks) => Buffer.concat(chunks))
     .catch((error: unknown) => {
-      throw refused(describeFileError(error))
+      throw invalidFile(describeFileError(error))
     })
   const read = readMetainfo(bytes, (name, content) => createHash(name).update(content).digest())
-  if (!read.ok) throw refused(`invalid .torrent file: ${read.reason}`)
+  if (!read.ok) throw invalidFile(`invalid .torrent file: ${read.reason}`)
   return read.metainfo
 }

@@ -155,13 +155,13 @@ test('values at the limits are accepted and values beyond them are rejected', ()
     ['max-http-connections', ['1', '1000000'], ['0', '1000001']],
     ['log-level', ['trace'], ['silly']],
   ]
-  for (const [flag, right, wrong] of cases) {
+  for (const [flag, valid, invalid] of cases) {
     const variable = variableOf(TABLE, flag)
     // Raise --interval-max so that large intervals do not conflict with it.
     const wide = flag === 'interval' ? { SKEP_INTERVAL_MAX: '1d' } : {}
-    for (const text of right)
+    for (const text of valid)
       assert.deepEqual(errorsOf({ environment: { ...wide, [variable]: text } }), [], `${flag} ${text}`)
-    for (const text of wrong) {
+    for (const text of invalid) {
       const [message = ''] = errorsOf({ environment: { [variable]: text } })
       assert.ok(
         message.startsWith(`${variable} is `) && message.includes('it must be'),
@@ -279,8 +279,8 @@ test('shell completions list every option and are valid in each shell', () => {
     ['start --repl', '--replicas'],
   ]) {
     const typing = `COMP_WORDS=(skep ${typed}) COMP_CWORD=2; _skep; printf '%s\\n' "\${COMPREPLY[@]}"`
-    const words = spawnSync('bash', ['-c', `${completion('bash')}\n${typing}`], { encoding: 'utf8' })
-    assert.ok(words.stdout.split('\n').includes(wanted!), `${typed}: ${words.stdout}`)
+    const result = spawnSync('bash', ['-c', `${completion('bash')}\n${typing}`], { encoding: 'utf8' })
+    assert.ok(result.stdout.split('\n').includes(wanted!), `${typed}: ${result.stdout}`)
   }
   assert.throws(() => completion('tcsh'), UsageError)
 })

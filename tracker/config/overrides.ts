@@ -15,7 +15,7 @@ const FILE = 'changed.json'
 const CHANGEABLE = ['id', 'hosts', 'udpPort', 'httpPort'] as const satisfies readonly ConfigKey[]
 
 /** An option and its value in command-line form. */
-export type ShownOption = {
+export type OptionValue = {
   /** Flag name without the leading hyphens. */
   readonly name: string
   /** Empty if the option is unset. */
@@ -25,7 +25,7 @@ export type ShownOption = {
 }
 
 /** An override. An undefined `value` removes it. */
-export type Change = { readonly name: string; readonly value?: string | undefined }
+export type OptionOverride = { readonly name: string; readonly value?: string | undefined }
 
 /**
  * Reads the overrides file. Returns null if it does not exist; a missing data directory is reported when that
@@ -37,7 +37,7 @@ export function readOverrides({ dataDir }: Pick<TrackerConfig, 'dataDir'>): Name
 }
 
 /** Holds a replica's effective configuration, which applies at its next start. */
-export class Setup {
+export class LiveConfig {
   private readonly configured: Configured
   config: TrackerConfig
   sources: Sources
@@ -48,7 +48,7 @@ export class Setup {
     this.sources = configured.sources
   }
 
-  shown(): ShownOption[] {
+  listOptions(): OptionValue[] {
     return CHANGEABLE.map((key) => {
       const value = formattedValue(TABLE, this.config, key)
       return {
@@ -61,7 +61,7 @@ export class Setup {
   }
 
   /** Records the ports that were allocated for port 0, so that a restart keeps them. */
-  settle({ udp, http }: { readonly udp: number; readonly http: number }): void {
+  pinPorts({ udp, http }: { readonly udp: number; readonly http: number }): void {
     const { udpPort, httpPort } = this.config
     this.config = { ...this.config, udpPort: udpPort || udp, httpPort: httpPort || http }
   }
@@ -70,7 +70,7 @@ export class Setup {
    * Validates and saves all changes or none. Returns an error message, or '' on success. The changes apply at
    * the next start.
    */
-  change(changes: readonly Change[]): string {
+  change(changes: readonly OptionOverride[]): string {
     const { dataDir } = this.config
     const values = new Map(Object.entries(JSON.parse(readOverrides({ dataDir })?.text ?? '{}') as object))
     for (const { name, value } of changes) {

@@ -5,11 +5,11 @@ import type { TrackerConfig } from './types.ts'
 
 /** Returns a message for the first conflict between options, or null if there is none. */
 export function configError(config: TrackerConfig): string | null {
-  const checks = [tableError, portError, engineError, tlsError, replicasError, certificatesError]
+  const checks = [valueConflictError, portError, engineError, tlsError, replicasError, certificatesError]
   return checks.reduce<string | null>((found, next) => found ?? next(config), null)
 }
 
-function tableError(config: TrackerConfig): string | null {
+function valueConflictError(config: TrackerConfig): string | null {
   if (config.intervalMaxSeconds < config.intervalSeconds)
     return `--interval-max (${config.intervalMaxSeconds}s) is below --interval (${config.intervalSeconds}s)`
   if (config.numwantDefault > config.numwantMax)
@@ -21,16 +21,16 @@ function tableError(config: TrackerConfig): string | null {
 }
 
 function portError(config: TrackerConfig): string | null {
-  const taken = new Map<number, string>()
+  const usedPorts = new Map<number, string>()
   for (const key of ['httpPort', 'controlPort', 'replicaPort', 'replicaTlsPort', 'healthPort'] as const) {
     if (key === 'replicaTlsPort' && config.replicaTlsCert === null) continue
     // The default health port yields to another listener that is configured on the same port.
     if (key === 'healthPort' && config.healthPort === OPTIONS.healthPort.default) continue
     const { flag } = OPTIONS[key]
-    const other = taken.get(config[key])
+    const other = usedPorts.get(config[key])
     if (other !== undefined && config[key] !== 0)
       return `--${other} and --${flag} are both ${config[key]}, but must be different TCP ports`
-    taken.set(config[key], flag)
+    usedPorts.set(config[key], flag)
   }
   const { proxiedUdpPort, udpPort } = config
   if (proxiedUdpPort !== 0 && proxiedUdpPort === udpPort)
@@ -79,10 +79,10 @@ function replicasError(config: TrackerConfig): string | null {
   if (!hasPeers(config)) return null
   const joining = join.length > 0 ? '--join' : '--peers-file'
   const option = initialMembers.length > 0 ? '--initial-members' : joining
-  for (const what of ['name', 'address'] as const) {
-    const all = initialMembers.map((member) => member[what])
-    const twice = all.find((one, i) => all.indexOf(one) !== i)
-    if (twice !== undefined) return `--initial-members lists the ${what} ${twice} twice`
+  for (const field of ['name', 'address'] as const) {
+    const all = initialMembers.map((member) => member[field])
+    const duplicate = all.find((one, i) => all.indexOf(one) !== i)
+    if (duplicate !== undefined) return `--initial-members lists the ${field} ${duplicate} twice`
   }
   if (
     initialMembers.length > 0 &&

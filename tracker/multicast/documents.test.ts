@@ -31,7 +31,7 @@ test('docs/operations/lan-discovery.md lists the current options', () => {
 })
 
 test('docs/reference/metrics.md lists the current sidecar metrics', async () => {
-  const registry = multicastMetrics(() => ({ counts: newCounts(), ready: true, links: 1, neighbours: 0 }))
+  const registry = multicastMetrics(() => ({ counts: newCounts(), ready: true, links: 1, neighbors: 0 }))
   const metrics = await registry.getMetricsAsJSON()
   assertSection('reference/metrics.md', [
     '| metric | kind | meaning |',

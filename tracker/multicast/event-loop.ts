@@ -10,7 +10,7 @@ import type { Relay } from './relay.ts'
 /** Poll timeout. It bounds the exit delay of a process that ends without calling `stop`. */
 const SLEEP_MS = 1000
 
-export class Pump {
+export class RelayLoop {
   private readonly eventFd = createEventFd()
   private readonly failed: (relay: Relay, error: unknown) => void
   private relays: readonly Relay[] = []
@@ -51,17 +51,17 @@ export class Pump {
         )
       }
       if (this.stopping) return
-      await poller.waitAside(SLEEP_MS)
+      await poller.waitAsync(SLEEP_MS)
       // Skip the old relays if they were replaced. The new sockets received the same datagrams.
-      if (this.next === this.relays) for (const relay of this.relays) this.turn(relay)
+      if (this.next === this.relays) for (const relay of this.relays) this.processPending(relay)
       // Yield to the event loop, so that a flood cannot starve other work.
       await breathe()
     }
   }
 
-  private turn(relay: Relay): void {
+  private processPending(relay: Relay): void {
     try {
-      relay.turn()
+      relay.processPending()
     } catch (error) {
       if (!this.next.includes(relay)) return
       this.next = this.next.filter((one) => one !== relay)

@@ -9,28 +9,28 @@ export class SidecarLock {
   private readonly path: string
   private server: Server | null = null
   /** True if this process holds the lock. */
-  passed = false
+  isHeld = false
 
   constructor(replica: Endpoint) {
     this.path = `\0skep multicast ${endpointText(replica)}`
   }
 
   /** Tries to acquire the lock if it is not held yet. Resolves with whether it is held. */
-  async try(): Promise<boolean> {
-    if (this.server !== null) return this.passed
+  async tryAcquire(): Promise<boolean> {
+    if (this.server !== null) return this.isHeld
     const server = createServer((socket) => socket.destroy())
     this.server = server
-    this.passed = await new Promise<boolean>((resolve) => {
+    this.isHeld = await new Promise<boolean>((resolve) => {
       server.once('error', () => resolve(false))
       server.listen(this.path, () => resolve(true))
     })
-    if (!this.passed) this.server = null
-    return this.passed
+    if (!this.isHeld) this.server = null
+    return this.isHeld
   }
 
-  leave(): void {
+  release(): void {
     this.server?.close()
     this.server = null
-    this.passed = false
+    this.isHeld = false
   }
 }

@@ -8,7 +8,7 @@ import { addFlags, configOf } from '@skep/cli/options/flags.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { exitIfReadsHang } from '../server/startup/exit.ts'
 import { inheritReplicaEnvironment, TABLE } from './common/options.ts'
-import { Listening } from './proxy/main.ts'
+import { ProxyServer } from './proxy/main.ts'
 
 export async function multicastCommand(args: string[]): Promise<number> {
   const command = addFlags(
@@ -25,16 +25,16 @@ export async function multicastCommand(args: string[]): Promise<number> {
   const log = openLogger({ level: config.logLevel, format: config.logFormat, name: 'multicast' })
   const signals = catchSignals()
   if (config.listen.length > 0) {
-    const listening = new Listening(config, log)
+    const proxyServer = new ProxyServer(config, log)
     try {
-      await listening.open()
+      await proxyServer.open()
     } catch (error) {
       log.fatal(`--listen: ${(error as Error).message}; if a replica uses this port, choose another one`)
-      listening.stop()
+      proxyServer.stop()
       return await exitIfReadsHang(UNAVAILABLE)
     }
     log.info({ why: await signals.first }, 'stopped')
-    listening.stop()
+    proxyServer.stop()
     return await exitIfReadsHang(OK)
   }
   const native = await import('./sidecar.ts').catch((error: Error) => error)

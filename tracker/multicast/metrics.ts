@@ -6,17 +6,17 @@ import { Counter, Gauge, Registry } from 'prom-client'
 import { snakeCase } from '../server/stats/metrics.ts'
 import type { Counts } from './common/counters.ts'
 
-export type MulticastFigures = {
+export type MulticastStats = {
   readonly counts: Counts
   readonly ready: boolean
   /** Number of interfaces on which the groups are joined. */
   readonly links: number
   /** Number of other replicas whose sidecars are visible. */
-  readonly neighbours: number
+  readonly neighbors: number
 }
 
 /** Creates the registry. `figures` is called on each scrape. */
-export function multicastMetrics(figures: () => MulticastFigures): Registry {
+export function multicastMetrics(stats: () => MulticastStats): Registry {
   const registry = new Registry()
   const registers = [registry]
   new Counter({
@@ -26,7 +26,7 @@ export function multicastMetrics(figures: () => MulticastFigures): Registry {
     registers,
     collect() {
       this.reset()
-      for (const [name, n] of Object.entries(figures().counts)) this.inc({ event: snakeCase(name) }, n)
+      for (const [name, n] of Object.entries(stats().counts)) this.inc({ event: snakeCase(name) }, n)
     },
   })
   new Gauge({
@@ -34,7 +34,7 @@ export function multicastMetrics(figures: () => MulticastFigures): Registry {
     help: '1 while requests to the group reach the replica',
     registers,
     collect() {
-      this.set(Number(figures().ready))
+      this.set(Number(stats().ready))
     },
   })
   new Gauge({
@@ -42,7 +42,7 @@ export function multicastMetrics(figures: () => MulticastFigures): Registry {
     help: 'Interfaces on which the groups are joined',
     registers,
     collect() {
-      this.set(figures().links)
+      this.set(stats().links)
     },
   })
   new Gauge({
@@ -50,7 +50,7 @@ export function multicastMetrics(figures: () => MulticastFigures): Registry {
     help: 'Other replicas whose sidecars are visible, across all interfaces',
     registers,
     collect() {
-      this.set(figures().neighbours)
+      this.set(stats().neighbors)
     },
   })
   addProcessMetrics(registry)

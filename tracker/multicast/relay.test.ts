@@ -8,7 +8,7 @@ import { decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/disco
 import { ProxyHeader, SPP_BYTES, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import { decodeRequest, decodeUdpResponse, encodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { newCounts } from './common/counters.ts'
-import type { Facts } from './common/replica-state.ts'
+import type { ReplicaState } from './common/replica-state.ts'
 import { sealingKey } from './common/encryption.ts'
 
 const native = await import('./relay.ts').catch((error: Error) => error)
@@ -18,15 +18,15 @@ const LO = {
   ...{ name: 'lo', index: 1 },
   addresses: [{ address: '127.0.0.1', prefix: 8 }],
 }
-const FACTS: Facts = {
-  ...{ name: 'r0', clusterId: 'c0'.repeat(16), leads: true, leader: 'r0', members: ['r0'] },
+const STATE: ReplicaState = {
+  ...{ name: 'r0', clusterId: 'c0'.repeat(16), isLeader: true, leader: 'r0', members: ['r0'] },
   ...{ udpPort: 6969, httpPort: 8168, hosts: ['0.0.0.0'], lsd: false, number: 1 },
 }
 
 type ForwardedRequest = {
   readonly header: ProxyHeader
   readonly request: Uint8Array
-  answer(bytes: Uint8Array): void
+  respond(bytes: Uint8Array): void
 }
 
 async function open(address: string): Promise<Socket> {
@@ -37,9 +37,9 @@ async function open(address: string): Promise<Socket> {
 }
 
 /** Creates a relay and a loopback client. `replica` handles each forwarded request. */
-async function world(replica: (forwarded: ForwardedRequest) => void) {
+async function setUp(replica: (forwarded: ForwardedRequest) => void) {
   const { Relay } = native as typeof import('./relay.ts')
-  const { Pump } = await import('./event-loop.ts')
+  const { Pump: RelayLoop } = await import('./event-loop.ts')
   const { Presence } = await import('./common/presence.ts')
   const { Clocks } = await import('./common/sockets.ts')
   const port = await open('127.0.0.1')
@@ -47,14 +47,14 @@ async function world(replica: (forwarded: ForwardedRequest) => void) {
     const header = new ProxyHeader()
     const head = header.read(bytes, 0, bytes.length)
     assert.ok(head > 0 && header.arrivedMs > 0)
-    const answer = (payload: Uint8Array): void => {
+    const respond = (payload: Uint8Array): void => {
       const out = new Uint8Array(SPP_BYTES + payload.length)
       const { addresses, clientPort, destinationPort } = header
       writeSpp(out, 0, addresses, 0, clientPort, addresses, 16, destinationPort)
       out.set(payload, SPP_BYTES)
       port.send(out, from.port, from.address)
     }
-    replica({ header, request: bytes.subarray(head), answer })
+    replica({ header, request: bytes.subarray(head), respond })
   })
   // Find a free port to use as the group's port.
   const free = await open('127.0.0.1')
@@ -66,21 +66,21 @@ async function world(replica: (forwarded: ForwardedRequest) => void) {
   const presence = new Presence({
     link: LO,
     counts,
-    facts: () => FACTS,
+    state: () => STATE,
     keys: () => keys,
-    stranger: () => {},
+    onForeignCluster: () => {},
   })
   const relay = new Relay({
     ...{ link: LO, groups: [group], replica: { host: '127.0.0.1', port: port.address().port } },
-    ...{ counts, clocks, presence, heard: () => {}, unknown: () => {} },
+    ...{ counts, clocks, presence, onReplicaResponding: () => {}, onUnknownNeighbor: () => {} },
   })
-  const pump = new Pump((_, error) => assert.fail(String(error)))
-  pump.serve([relay])
+  const relayLoop = new RelayLoop((_, error) => assert.fail(String(error)))
+  relayLoop.serve([relay])
   const client = await open('127.0.0.1')
   client.setMulticastInterface('127.0.0.1')
   const send = (bytes: Uint8Array): void => client.send(bytes, group.port, group.host)
   const end = async (): Promise<void> => {
-    await pump.stop()
+    await relayLoop.stop()
     port.close()
     client.close()
   }
@@ -96,9 +96,9 @@ test('a request reaches the replica with the client address, and the response re
   skip,
 }, async () => {
   const headers: ProxyHeader[] = []
-  const w = await world(({ header, request, answer }) => {
+  const w = await setUp(({ header, request, respond }) => {
     headers.push(header)
-    answer(connected(request))
+    respond(connected(request))
   })
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))
   const [bytes, from] = (await once(w.client, 'message')) as [Uint8Array, { port: number }]
@@ -118,8 +118,8 @@ test('a discovery query is answered only if the replica accepts its connect requ
 }, async () => {
   let leads = false
   let received = Promise.withResolvers<void>()
-  const w = await world(({ request, answer }) => {
-    if (leads) answer(connected(request))
+  const w = await setUp(({ request, respond }) => {
+    if (leads) respond(connected(request))
     received.resolve()
   })
   w.send(encodeDiscoveryQuery(1))
@@ -130,10 +130,10 @@ test('a discovery query is answered only if the replica accepts its connect requ
   w.send(encodeDiscoveryQuery(2).subarray(0, 1199))
   w.send(encodeDiscoveryQuery(0xfffffff3))
   const [bytes] = (await once(w.client, 'message')) as [Uint8Array]
-  const answer = decodeDiscovered(bytes)!
-  assert.equal(answer.transaction, 0xfffffff3)
-  assert.deepEqual([answer.found.leader, answer.found.leaderId], ['r0', 1])
-  assert.deepEqual(answer.found.announceList.flat(), [
+  const respond = decodeDiscovered(bytes)!
+  assert.equal(respond.transaction, 0xfffffff3)
+  assert.deepEqual([respond.found.leader, respond.found.leaderId], ['r0', 1])
+  assert.deepEqual(respond.found.announceList.flat(), [
     'udp://127.0.0.1:6969/announce',
     'http://127.0.0.1:8168/announce',
     'ws://127.0.0.1:8168/announce',
@@ -143,7 +143,7 @@ test('a discovery query is answered only if the replica accepts its connect requ
 })
 
 test('discovery responses are rate-limited per address', { skip }, async () => {
-  const w = await world(({ request, answer }) => answer(connected(request)))
+  const w = await setUp(({ request, respond }) => respond(connected(request)))
   for (let i = 0; i < 100; i++) w.send(encodeDiscoveryQuery(i))
   // This request marks the end, since it is processed after all the queries.
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))

@@ -16,7 +16,7 @@ import type { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
 import { Networks } from '../frontend/udp/socket/networks.ts'
 import { ADDRESS_WORDS, AF_INET, AF_INET6 } from '../frontend/udp/socket/slots.ts'
 import { looksLikeRequest } from '../frontend/udp/protocol/request-queue.ts'
-import { Allowance } from './common/rate-limit.ts'
+import { QueryRateLimiter } from './common/rate-limit.ts'
 import type { Counts } from './common/counters.ts'
 import type { Link } from './common/links.ts'
 import type { Presence } from './common/presence.ts'
@@ -30,7 +30,7 @@ const MAPPED = -65536
 /** Maximum number of batches read from a socket per iteration. */
 const MAX_BATCHES = 8
 
-export type RelayParts = {
+export type RelayOptions = {
   readonly link: Link
   /** One or two groups, at most one per IP family. */
   readonly groups: readonly Endpoint[]
@@ -40,9 +40,9 @@ export type RelayParts = {
   /** Builds this link's neighbor and discovery messages. */
   readonly presence: Presence
   /** Called when a previously silent replica responds. */
-  readonly heard: () => void
+  readonly onReplicaResponding: () => void
   /** Called when another sidecar does not know this one yet. */
-  readonly unknown: (relay: Relay) => void
+  readonly onUnknownNeighbor: (relay: Relay) => void
 }
 
 /** A socket that has joined a group. */
@@ -51,44 +51,44 @@ type GroupSocket = { readonly socket: BatchSocket; readonly at: Endpoint; readon
 export class Relay {
   readonly link: Link
   readonly sockets: readonly BatchSocket[]
-  private readonly parts: RelayParts
-  private readonly sides: readonly GroupSocket[]
+  private readonly options: RelayOptions
+  private readonly groupSockets: readonly GroupSocket[]
   private readonly upstream: ReplicaUpstream
   private readonly onLink: Networks
-  private readonly queryLimit = new Allowance()
+  private readonly queryLimit = new QueryRateLimiter()
   private readonly connect = encodeRequest({ kind: 'connect', transactionId: 0 })
   /** Source address of the current datagram. */
   private readonly client: Uint8Array = new Uint8Array(16)
   private readonly clientWords: Int32Array = new Int32Array(this.client.buffer)
 
   /** Joins the groups. On failure, closes all sockets and throws `SocketError`. */
-  constructor(parts: RelayParts) {
-    this.parts = parts
-    const { link, replica, groups } = parts
+  constructor(options: RelayOptions) {
+    this.options = options
+    const { link, replica, groups } = options
     this.link = link
     if (groups.length === 0) throw new SocketError(`${link.name} has no address in the multicast group's IP family`)
     const networks = link.addresses.map(({ address, prefix }) => `${address}/${prefix}`)
     this.onLink = new Networks([...networks, 'fe80::/10'])
     this.upstream = new ReplicaUpstream(replica)
-    const sides: GroupSocket[] = []
-    this.sides = sides
+    const groupSockets: GroupSocket[] = []
+    this.groupSockets = groupSockets
     try {
       for (const at of groups)
-        sides.push({ socket: openGroup(link, at, MAX_RESPONSE_BYTES), at, group: mappedAddress(at.host)! })
+        groupSockets.push({ socket: openGroup(link, at, MAX_RESPONSE_BYTES), at, group: mappedAddress(at.host)! })
     } catch (error) {
       this.close()
       throw error
     }
-    this.sockets = [...sides.map(({ socket }) => socket), this.upstream.socket]
+    this.sockets = [...groupSockets.map(({ socket }) => socket), this.upstream.socket]
   }
 
   /** Processes a bounded number of pending datagrams. Throws if the link is gone. */
-  turn(): void {
-    for (const side of this.sides)
+  processPending(): void {
+    for (const groupSocket of this.groupSockets)
       for (let b = 0; b < MAX_BATCHES; b++) {
-        const n = side.socket.receive()
-        if (n > 0) this.takeAll(side, n)
-        if (n < side.socket.inbox.slots) break
+        const n = groupSocket.socket.receive()
+        if (n > 0) this.handleBatch(groupSocket, n)
+        if (n < groupSocket.socket.inbox.slots) break
       }
     const { socket } = this.upstream
     for (let b = 0; b < MAX_BATCHES; b++) {
@@ -98,17 +98,17 @@ export class Relay {
     }
   }
 
-  private takeAll(side: GroupSocket, n: number): void {
-    const { counts, clocks } = this.parts
+  private handleBatch(groupSocket: GroupSocket, n: number): void {
+    const { counts, clocks } = this.options
     counts.received += n
     clocks.read()
     for (let i = 0; i < n; i++) {
-      this.readClient(side.socket, i)
+      this.readClient(groupSocket.socket, i)
       const words = this.clientWords
-      const age = ageMs(side.socket, i, clocks)
+      const age = ageMs(groupSocket.socket, i, clocks)
       if (!this.onLink.has(words[0]!, words[1]!, words[2]!, words[3]!)) counts.offLink++
       else if (age < 0) counts.undated++
-      else this.take(side, i, clocks.monotonicMs - age)
+      else this.handleDatagram(groupSocket, i, clocks.monotonicMs - age)
     }
     counts.sendErrors += this.upstream.send()
   }
@@ -123,19 +123,19 @@ export class Relay {
     words[3] = v4 ? inbox.from[at + 1]! : inbox.from[at + 5]!
   }
 
-  private take(side: GroupSocket, i: number, arrivedMs: number): void {
-    const { counts, presence } = this.parts
-    const { inbox } = side.socket
+  private handleDatagram(groupSocket: GroupSocket, i: number, arrivedMs: number): void {
+    const { counts, presence } = this.options
+    const { inbox } = groupSocket.socket
     const at = i * inbox.strideWords * 4
     const length = inbox.lengths[i * 16 + 14]!
     const kind = kindOf(inbox.bytes, at, length)
-    if (kind === DISCOVERY_QUERY) this.onQuery(side, i, length, arrivedMs)
+    if (kind === DISCOVERY_QUERY) this.onQuery(groupSocket, i, length, arrivedMs)
     else if (kind === NEIGHBOR) {
-      if (presence.take(inbox.bytes.slice(at, at + length), arrivedMs)) this.parts.unknown(this)
+      if (presence.receive(inbox.bytes.slice(at, at + length), arrivedMs)) this.options.onUnknownNeighbor(this)
     } else if (!looksLikeRequest(inbox, i)) counts.malformed++
     else {
       const port = portAt(inbox.from, i * ADDRESS_WORDS)
-      this.upstream.hand(this.client, port, side.group, side.at.port, arrivedMs, inbox.bytes, at, length)
+      this.upstream.enqueue(this.client, port, groupSocket.group, groupSocket.at.port, arrivedMs, inbox.bytes, at, length)
       counts.forwarded++
     }
   }
@@ -145,22 +145,22 @@ export class Relay {
    * leader responds to it, so exactly one sidecar answers the query. Without a leader, the request waits in
    * the replica.
    */
-  private onQuery(side: GroupSocket, i: number, length: number, arrivedMs: number): void {
-    const { counts } = this.parts
-    const { inbox } = side.socket
+  private onQuery(groupSocket: GroupSocket, i: number, length: number, arrivedMs: number): void {
+    const { counts } = this.options
+    const { inbox } = groupSocket.socket
     const words = this.clientWords
     counts.queries++
     if (length < DISCOVERY_QUERY_BYTES) counts.malformed++
-    else if (!this.queryLimit.take(words[0]!, words[1]!, words[2]!, words[3]!, arrivedMs))
+    else if (!this.queryLimit.allow(words[0]!, words[1]!, words[2]!, words[3]!, arrivedMs))
       counts.queriesRefused++
     else {
       const at = i * inbox.strideWords * 4 + HEAD_BYTES
       for (let t = 0; t < 4; t++) this.connect[12 + t] = inbox.bytes[at + t]!
       const port = portAt(inbox.from, i * ADDRESS_WORDS)
-      this.upstream.hand(
+      this.upstream.enqueue(
         this.client,
         port,
-        side.group,
+        groupSocket.group,
         DISCOVERY_MARKER_PORT,
         arrivedMs,
         this.connect,
@@ -171,17 +171,17 @@ export class Relay {
   }
 
   private onResponses(n: number): void {
-    const { counts, clocks, heard } = this.parts
+    const { counts, clocks, onReplicaResponding } = this.options
     const { header, socket } = this.upstream
     const { inbox } = socket
     clocks.read()
     for (let i = 0; i < n; i++) {
-      const silent = this.silent
+      const silent = this.isReplicaSilent
       const head = this.upstream.read(i, clocks.monotonicMs)
       const at = i * inbox.strideWords * 4
       const length = inbox.lengths[i * 16 + 14]!
       if (head === 0) counts.notOfReplica++
-      else if (silent) heard()
+      else if (silent) onReplicaResponding()
       if (head === 0 || !header.isToMulticast) continue
       if (header.destinationPort === DISCOVERY_MARKER_PORT) this.sendDiscovery(inbox.bytes, at + head)
       else {
@@ -189,7 +189,7 @@ export class Relay {
         counts.responses++
       }
     }
-    for (const { socket: group } of this.sides)
+    for (const { socket: group } of this.groupSockets)
       if (group.outbox.count > 0) counts.sendErrors += group.outbox.count - group.send()
   }
 
@@ -198,8 +198,8 @@ export class Relay {
    * holds the query's transaction ID.
    */
   private sendDiscovery(bytes: Uint8Array, at: number): void {
-    const { presence, clocks, counts } = this.parts
-    const found = presence.discovered(!isMapped(this.header.addresses, 0), clocks.monotonicMs)
+    const { presence, clocks, counts } = this.options
+    const found = presence.discoveryResponse(!isMapped(this.header.addresses, 0), clocks.monotonicMs)
     if (found === null || bytes[at + 3] !== CONNECT) return
     for (let t = 0; t < 4; t++) found[HEAD_BYTES + t] = bytes[at + 4 + t]!
     this.reply(found, 0, found.length)
@@ -213,7 +213,7 @@ export class Relay {
     const socket = this.socketOf(v4 ? 4 : 6)
     if (socket === null) return
     const { outbox } = socket
-    if (outbox.count === outbox.slots) this.parts.counts.sendErrors += outbox.count - socket.send()
+    if (outbox.count === outbox.slots) this.options.counts.sendErrors += outbox.count - socket.send()
     const o = outbox.count++
     const to = o * ADDRESS_WORDS
     // Address family and big-endian port, laid out as in a sockaddr.
@@ -233,34 +233,34 @@ export class Relay {
   }
 
   private socketOf(family: 4 | 6): BatchSocket | null {
-    for (const { socket } of this.sides) if (socket.family === family) return socket
+    for (const { socket } of this.groupSockets) if (socket.family === family) return socket
     return null
   }
 
   /** Announces this replica to the other sidecars and probes the replica. */
-  speak(): void {
-    const { clocks, presence, counts } = this.parts
+  announce(): void {
+    const { clocks, presence, counts } = this.options
     clocks.read()
     this.upstream.probe(clocks.monotonicMs)
-    for (const { socket, at } of this.sides) {
-      const word = presence.word(clocks.monotonicMs)
-      if (word === null) return
+    for (const { socket, at } of this.groupSockets) {
+      const announcement = presence.announcement(clocks.monotonicMs)
+      if (announcement === null) return
       const { outbox } = socket
       putEndpoint(outbox.to, 0, at, this.link.index)
-      outbox.bytes.set(word)
-      outbox.lengths[2] = word.length
+      outbox.bytes.set(announcement)
+      outbox.lengths[2] = announcement.length
       outbox.count = 1
       counts.sendErrors += 1 - socket.send()
     }
   }
 
   /** True if the replica's proxy port has not responded recently. */
-  get silent(): boolean {
-    return this.upstream.isSilent(this.parts.clocks.monotonicMs)
+  get isReplicaSilent(): boolean {
+    return this.upstream.isSilent(this.options.clocks.monotonicMs)
   }
 
-  get neighbours(): number {
-    return this.parts.presence.neighbourCount
+  get neighborCount(): number {
+    return this.options.presence.neighborCount
   }
 
   get drops(): number {
@@ -268,12 +268,12 @@ export class Relay {
   }
 
   close(): void {
-    for (const { socket } of this.sides) socket.close()
+    for (const { socket } of this.groupSockets) socket.close()
     this.upstream.socket.close()
   }
 }
 
 const portAt = (from: Int32Array, at: number): number => {
-  const word = from[at]!
-  return ((word >>> 16) & 0xff) * 256 + (word >>> 24)
+  const announcement = from[at]!
+  return ((announcement >>> 16) & 0xff) * 256 + (announcement >>> 24)
 }

@@ -8,14 +8,14 @@ import { serve } from '@skep/cli/probe-server.ts'
 import type { SealingKey } from '@skep/wire/tracker/neighbor.ts'
 import { networkKeyPath, WatchedKeys } from '../admin/keys/network-key.ts'
 import { newCounts } from './common/counters.ts'
-import { Advertising } from './dns-sd/advertising.ts'
-import { ReplicaFacts } from './common/replica-state.ts'
+import { Advertiser } from './dns-sd/advertising.ts'
+import { ReplicaStatePoller } from './common/replica-state.ts'
 import { groupsOn, type Link, watchLinks } from './common/links.ts'
-import { Bridge } from './lsd/bridge.ts'
+import { LsdBridge } from './lsd/bridge.ts'
 import { multicastMetrics } from './metrics.ts'
 import type { MulticastConfig } from './common/options.ts'
 import { Presence } from './common/presence.ts'
-import { Pump } from './event-loop.ts'
+import { RelayLoop } from './event-loop.ts'
 import { Relay } from './relay.ts'
 import { sealingKey } from './common/encryption.ts'
 import { Clocks } from './common/sockets.ts'
@@ -26,7 +26,7 @@ const HEARTBEAT_MS = 2000
 /** Polling interval for the key file. */
 const KEYS_MS = 2000
 /** Delay before an extra announcement when another sidecar does not know this one. */
-const SOON_MS = 100
+const EXTRA_ANNOUNCE_DELAY_MS = 100
 
 export class Sidecar {
   private readonly config: MulticastConfig
@@ -34,15 +34,15 @@ export class Sidecar {
   private readonly counts = newCounts()
   private readonly clocks = new Clocks()
   private readonly keys: WatchedKeys
-  private sealing: readonly SealingKey[] = []
-  private readonly replica: ReplicaFacts
+  private sealingKeys: readonly SealingKey[] = []
+  private readonly replica: ReplicaStatePoller
   private readonly lock: SidecarLock
-  private readonly pump: Pump
-  private readonly advertising = new Advertising(this.counts)
-  private readonly bridge: Bridge
+  private readonly relayLoop: RelayLoop
+  private readonly advertising = new Advertiser(this.counts)
+  private readonly bridge: LsdBridge
   private readonly stopWatching: () => void
-  private readonly speaking: NodeJS.Timeout
-  private soon: NodeJS.Timeout | undefined
+  private readonly heartbeatTimer: NodeJS.Timeout
+  private extraAnnounceTimer: NodeJS.Timeout | undefined
   private links: readonly Link[] = []
   private relays: readonly Relay[] = []
   /** Errors from joining the groups, by link name. */
@@ -58,12 +58,12 @@ export class Sidecar {
     const path = networkKeyPath(config.dataDir, config.networkKeyFile)
     this.keys = new WatchedKeys({ path, keys: [], stamp: '' }, KEYS_MS)
     this.keys.subscribe((keys) => {
-      this.sealing = keys.map(sealingKey)
+      this.sealingKeys = keys.map(sealingKey)
     })
-    this.bridge = new Bridge({ replica: config.replica, clocks: this.clocks, counts: this.counts })
+    this.bridge = new LsdBridge({ replica: config.replica, clocks: this.clocks, counts: this.counts })
     this.lock = new SidecarLock(config.replica)
-    this.pump = new Pump((relay, error) => this.lost(relay, error))
-    this.replica = new ReplicaFacts(
+    this.relayLoop = new RelayLoop((relay, error) => this.onRelayFailed(relay, error))
+    this.replica = new ReplicaStatePoller(
       config.control,
       () => this.keys.keys,
       () => this.join(),
@@ -72,8 +72,8 @@ export class Sidecar {
       this.links = links
       this.join()
     })
-    this.speaking = setInterval(() => this.speak(), HEARTBEAT_MS)
-    void this.lock.try()
+    this.heartbeatTimer = setInterval(() => this.heartbeat(), HEARTBEAT_MS)
+    void this.lock.tryAcquire()
     void this.keys.checkNow().then(() => this.replica.run())
   }
 
@@ -81,37 +81,37 @@ export class Sidecar {
   async listen(): Promise<void> {
     const metrics = multicastMetrics(() => ({
       counts: this.counts,
-      ready: this.fault() === '',
+      ready: this.notReadyReason() === '',
       links: this.relays.length,
-      neighbours: this.relays.reduce((sum, { neighbours }) => sum + neighbours, 0),
+      neighbors: this.relays.reduce((sum, { neighborCount: neighbors }) => sum + neighbors, 0),
     }))
     this.server = await serve(this.config.healthHost, this.config.healthPort, {
       live: () => '',
-      ready: () => this.fault(),
+      ready: () => this.notReadyReason(),
       metrics: () => metrics.metrics(),
       metricsType: metrics.contentType,
     })
   }
 
   async stop(): Promise<void> {
-    clearInterval(this.speaking)
-    clearTimeout(this.soon)
+    clearInterval(this.heartbeatTimer)
+    clearTimeout(this.extraAnnounceTimer)
     this.stopWatching()
     this.replica.stop()
     this.keys.stop()
     this.server?.close()
     this.server?.closeAllConnections()
     this.bridge.stop()
-    await Promise.all([this.pump.stop(), this.advertising.stop()])
-    this.lock.leave()
+    await Promise.all([this.relayLoop.stop(), this.advertising.stop()])
+    this.lock.release()
   }
 
   /** Returns why multicast requests do not reach the replica, or '' if they do. */
-  fault(): string {
+  notReadyReason(): string {
     if (this.keys.error !== '')
       return `${this.keys.error}; set --data-dir to the replica's data directory, or --network-key-file to its key`
-    if (this.replica.facts === null) return this.replica.fault
-    if (!this.lock.passed) return 'another sidecar on this machine already serves the replica'
+    if (this.replica.facts === null) return this.replica.error
+    if (!this.lock.isHeld) return 'another sidecar on this machine already serves the replica'
     if (this.links.length === 0) {
       const { interfaces } = this.config
       return interfaces.length === 0
@@ -120,7 +120,7 @@ export class Sidecar {
     }
     if (this.relays.length === 0) return [...this.linkErrors.values()].join('; ')
     this.clocks.read()
-    if (this.relays.every(({ silent }) => silent))
+    if (this.relays.every(({ isReplicaSilent }) => isReplicaSilent))
       return "no response from --replica; check that it matches the replica's --proxied-udp-port and that the port is open"
     return ''
   }
@@ -128,8 +128,8 @@ export class Sidecar {
   /** Joins the groups on all current links, and rejoins on links whose addresses changed. */
   private join(): void {
     this.linkErrors.clear()
-    const facts = this.lock.passed ? this.replica.facts : null
-    const links = facts === null ? [] : this.links
+    const state = this.lock.isHeld ? this.replica.state : null
+    const links = state === null ? [] : this.links
     const before = this.relays
     this.relays = links.flatMap((link) => {
       const old = before.find((relay) => JSON.stringify(relay.link) === JSON.stringify(link))
@@ -141,10 +141,10 @@ export class Sidecar {
         return []
       }
     })
-    this.pump.serve(this.relays)
-    this.advertising.serve(links, facts)
-    this.bridge.serve(links, facts)
-    for (const relay of this.relays) if (!before.includes(relay)) relay.speak()
+    this.relayLoop.serve(this.relays)
+    this.advertising.serve(links, state)
+    this.bridge.serve(links, state)
+    for (const relay of this.relays) if (!before.includes(relay)) relay.announce()
     this.logState()
   }
 
@@ -154,48 +154,48 @@ export class Sidecar {
     const presence = new Presence({
       link,
       counts,
-      facts: () => this.replica.facts,
-      keys: () => this.sealing,
-      stranger: (cluster) => this.warnForeignCluster(cluster),
+      state: () => this.replica.state,
+      keys: () => this.sealingKeys,
+      onForeignCluster: (cluster) => this.warnForeignCluster(cluster),
     })
     return new Relay({
       ...{ link, counts, clocks, presence, replica: config.replica },
       groups: groupsOn(link, config),
-      heard: () => this.logState(),
-      unknown: () => {
-        this.soon ??= setTimeout(() => {
-          this.soon = undefined
-          for (const relay of this.relays) relay.speak()
-        }, SOON_MS)
+      onReplicaResponding: () => this.logState(),
+      onUnknownNeighbor: () => {
+        this.extraAnnounceTimer ??= setTimeout(() => {
+          this.extraAnnounceTimer = undefined
+          for (const relay of this.relays) relay.announce()
+        }, EXTRA_ANNOUNCE_DELAY_MS)
       },
     })
   }
 
-  private lost(relay: Relay, error: unknown): void {
+  private onRelayFailed(relay: Relay, error: unknown): void {
     this.log.warn({ interface: relay.link.name, why: (error as Error).message }, 'network interface lost')
     this.relays = this.relays.filter((one) => one !== relay)
   }
 
-  private speak(): void {
-    if (!this.lock.passed) void this.lock.try()
+  private heartbeat(): void {
+    if (!this.lock.isHeld) void this.lock.tryAcquire()
     // Retry links that failed. An address may have appeared, or a lost link may be back.
-    if (this.relays.length < this.links.length && this.replica.facts !== null) this.join()
-    for (const relay of this.relays) relay.speak()
+    if (this.relays.length < this.links.length && this.replica.state !== null) this.join()
+    for (const relay of this.relays) relay.announce()
     this.counts.socketDrops = this.relays.reduce((sum, relay) => sum + relay.drops, 0)
     this.logState()
   }
 
   /** Logs state changes. An error is logged only if it is seen twice in a row. */
   private logState(): void {
-    const fault = this.fault()
+    const error = this.notReadyReason()
     const where = this.relays.map(({ link }) => link.name)
-    const now = fault === '' ? `serving ${where.join(', ')}` : fault
-    const transient = fault !== '' && fault !== this.lastError
-    this.lastError = fault
+    const now = error === '' ? `serving ${where.join(', ')}` : error
+    const transient = error !== '' && error !== this.lastError
+    this.lastError = error
     if (now === this.lastLogged || transient) return
     this.lastLogged = now
-    if (fault === '') this.log.info({ interfaces: where }, 'joined the multicast group; forwarding requests to the replica')
-    else this.log.warn(`waiting: ${fault}`)
+    if (error === '') this.log.info({ interfaces: where }, 'joined the multicast group; forwarding requests to the replica')
+    else this.log.warn(`waiting: ${error}`)
   }
 
   /**

@@ -26,11 +26,11 @@ test('collapses only the filled range into huge pages', { skip }, async (t) => {
   const alive = setInterval(() => {}, 1000)
   t.after(() => clearInterval(alive))
   // Each call happens after the previous pass has finished.
-  const filled = (): Uint8Array[] => {
+  const getFilledRanges = (): Uint8Array[] => {
     if (seen.push(hugeMib() - before) === 3) done.resolve()
     return [bytes.subarray(0, Math.min(seen.length, 2) * 16 * MIB).fill(7)]
   }
-  t.after(native!.keepInHugePages(filled, 1))
+  t.after(native!.keepInHugePages(getFilledRanges, 1))
   await done.promise
   if (seen[1] === 0 && (await isRefused())) return t.skip('huge-pages: the kernel has none free')
   assert.ok(seen[2]! > seen[1]! && seen[1]! > 0, `huge pages grow with the filled range: ${seen}`)

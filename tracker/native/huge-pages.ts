@@ -38,9 +38,9 @@ class HugePages {
    * Collapses the whole huge pages within each view. It does one at a time, because the Raft log needs the
    * other threads of Node's pool.
    */
-  async move(filled: readonly ArrayBufferView[]): Promise<void> {
+  async collapse(getFilledRanges: readonly ArrayBufferView[]): Promise<void> {
     const { pageBytes, tried } = this
-    for (const view of filled) {
+    for (const view of getFilledRanges) {
       if (view.byteLength < pageBytes) continue
       const from = addressOf(view)
       const last = from + view.byteLength - pageBytes
@@ -55,12 +55,12 @@ class HugePages {
 
 /** Periodically collapses the ranges that `filled` returns, until the returned function is called. */
 export function keepInHugePages(
-  filled: () => readonly ArrayBufferView[],
+  getFilledRanges: () => readonly ArrayBufferView[],
   intervalMs = CHECK_INTERVAL_MS,
 ): () => void {
   const pageBytes = hugePageBytes()
   if (pageBytes === 0) return () => {}
   const pages = new HugePages(pageBytes)
-  const timer = setTimeout(() => pages.move(filled()).then(() => timer.refresh()), intervalMs).unref()
+  const timer = setTimeout(() => pages.collapse(getFilledRanges()).then(() => timer.refresh()), intervalMs).unref()
   return () => clearTimeout(timer)
 }

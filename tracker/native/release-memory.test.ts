@@ -31,11 +31,11 @@ test('returns memory freed between live allocations to the OS', { skip }, async 
 })
 
 test('releases zero-filled pages and preserves the adjacent bytes', { skip }, async () => {
-  const { giveBackZeros } = await import('./release-memory.ts')
+  const { giveBackZeros: releaseZeroPages } = await import('./release-memory.ts')
   const bytes = new Uint8Array(new SharedArrayBuffer(64 << 20)).fill(1)
   const zeros = bytes.subarray(100, -100).fill(0)
   const before = process.memoryUsage.rss()
-  giveBackZeros(zeros)
+  releaseZeroPages(zeros)
   assert.ok(process.memoryUsage.rss() < before - bytes.length / 2)
   assert.deepEqual([bytes.indexOf(0), bytes.lastIndexOf(0)], [100, bytes.length - 101])
 })

@@ -30,7 +30,7 @@ const PAGE_BYTES = 64 * 1024
  * Releases the physical memory of the whole pages in `zeros`, which must be zero-filled and not written
  * concurrently. They still read as zeros.
  */
-export function giveBackZeros(zeros: ArrayBufferView): void {
+export function releaseZeroPages(zeros: ArrayBufferView): void {
   const address = addressOf(zeros)
   const from = Math.ceil(address / PAGE_BYTES) * PAGE_BYTES
   const to = Math.floor((address + zeros.byteLength) / PAGE_BYTES) * PAGE_BYTES

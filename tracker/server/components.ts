@@ -38,7 +38,7 @@ const MAX_WEB_QUEUED_REFRESHES = 16_384
  * Allocates what the threads share: the control words, three ring buffers per front end, and a message
  * channel for WebRTC signaling.
  */
-export async function sharedMemoryOf(config: TrackerConfig) {
+export async function allocateSharedMemory(config: TrackerConfig) {
   if (config.udpEngine === 'mmsg' && !(await nativeUdp()))
     throw new UdpEngineUnavailable(
       '--udp-engine mmsg is not available on this machine; use --udp-engine auto',
@@ -61,7 +61,7 @@ export async function sharedMemoryOf(config: TrackerConfig) {
 }
 
 /** Returns the addresses to listen on. The default `::` is omitted if the machine has no IPv6 address. */
-export function hostsOf(config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>): readonly string[] {
+export function listenHostsOf(config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>): readonly string[] {
   if (sources.get('hosts') !== 'default') return config.hosts
   const hasIpv6 = Object.values(networkInterfaces()).some((list) =>
     list?.some(({ family }) => family === 'IPv6'),
@@ -79,7 +79,7 @@ export const udpOptionsOf = (
   proxied: proxiedEndpointOf(config, sources),
   limits: {
     requestTimeoutMs: config.requestTimeoutMs,
-    answerBytes: config.udpMaxResponseBytes,
+    maxResponseBytes: config.udpMaxResponseBytes,
     receiveBufferBytes: config.udpReceiveBufferBytes,
     batchDelayMicroseconds: config.udpBatchDelayMicroseconds,
     changesPerSecond: config.floodThreshold / producers.length,
@@ -103,20 +103,20 @@ const proxiedEndpointOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey
 export const udpWarnings = (
   config: TrackerConfig,
   udp: Pick<UdpWorkers, 'receiveBufferBytes' | 'xdp'> & { readonly ports: { readonly proxiedUdp: number } },
-  noXdp = '',
+  xdpError = '',
 ): string[] => [
-  ...xdpWarnings(config, udp.xdp, noXdp),
+  ...xdpWarnings(config, udp.xdp, xdpError),
   ...bufferWarnings(config, udp.receiveBufferBytes),
   ...proxiedWarnings(config, udp.ports.proxiedUdp),
 ]
 
 /** Returns warnings about AF_XDP, including that it bypasses the firewall. */
-const xdpWarnings = (config: TrackerConfig, { queues, faults }: UdpWorkers['xdp'], why: string): string[] =>
+const xdpWarnings = (config: TrackerConfig, { queues, errors }: UdpWorkers['xdp'], reason: string): string[] =>
   config.udpEngine !== 'xdp'
     ? []
     : queues === 0
       ? [
-          `--udp-engine xdp is not active, using ordinary sockets: ${[...faults, why].find((fault) => fault !== '')}`,
+          `--udp-engine xdp is not active, using ordinary sockets: ${[...errors, reason].find((error) => error !== '')}`,
         ]
       : [
           `with --udp-engine xdp, announces to UDP port ${config.udpPort} on ${config.udpInterface} bypass this machine's firewall, ` +
@@ -126,7 +126,7 @@ const xdpWarnings = (config: TrackerConfig, { queues, faults }: UdpWorkers['xdp'
                 `${config.udpInterface} has ${queues} queues for ${config.udpWorkers} workers; the remaining workers serve only ordinary sockets`,
               ]
             : []),
-          ...faults.map((fault) => `using an ordinary socket for ${fault}`),
+          ...errors.map((error) => `using an ordinary socket for ${error}`),
         ]
 
 const proxiedWarnings = (config: TrackerConfig, port: number): string[] =>
@@ -183,7 +183,7 @@ export function controlAddressOf(config: TrackerConfig, port: number): string {
  * Calls `open` with a signal that follows `signal` only until `open` settles. A later stop is then graceful
  * instead of an abort.
  */
-export async function whileOpening<T>(
+export async function withStartupSignal<T>(
   signal: AbortSignal,
   open: (until: AbortSignal) => Promise<T>,
 ): Promise<T> {

@@ -11,8 +11,8 @@ import { ChangeRing, WordRing } from '../threads/ring.ts'
 import type { Control } from '../threads/state.ts'
 import { type Counts, counterBuffer, countsOf } from '../frontend/udp/socket/counters.ts'
 import { WakeupCoalescer } from '../frontend/udp/poll-delay.ts'
-import { Packets } from '../frontend/udp/protocol/packet.ts'
-import { Pending } from '../frontend/udp/protocol/pending.ts'
+import { PacketHandler } from '../frontend/udp/protocol/packet.ts'
+import { PendingCommits } from '../frontend/udp/protocol/pending.ts'
 import { ADDRESS_WORDS, Inbox, Outbox } from '../frontend/udp/socket/slots.ts'
 import type { UdpSocket } from '../frontend/udp/socket/socket.ts'
 import { WorkerLoop } from '../frontend/udp/worker-loop.ts'
@@ -118,7 +118,7 @@ export class FrontEnd {
   private readonly sockets: readonly ArraySocket[]
   private readonly ring: ChangeRing
   private readonly loop: WorkerLoop
-  private readonly pending: Pending
+  private readonly pending: PendingCommits
   /** The ring buffers of UDP clients and of browsers. */
   readonly producers: readonly ProducerBuffers[]
   private timer: Timer | null = null
@@ -132,31 +132,31 @@ export class FrontEnd {
     this.ring = new ChangeRing(producer.changes)
     const { ring, counts } = this
     const refreshes = new WordRing(producer.refreshes)
-    const pending = new Pending(ring.slots, ring.tail)
+    const pending = new PendingCommits(ring.slots, ring.tail)
     this.pending = pending
-    const packets = new Packets({
+    const packets = new PacketHandler({
       store,
       announcer: canaryAnnouncer(parts.canary, store, seed),
       ids: new ConnectionIds(store),
       ring,
-      touches: refreshes,
+      refreshes: refreshes,
       pending,
       counts,
       seed: ~seed,
-      answerBytes: RESPONSE_BYTES,
+      maxResponseBytes: RESPONSE_BYTES,
       requestTimeoutMs: COMMIT_TIMEOUT_MS,
-      budget: createRateLimiter(parts.changesPerSecond, seed | 1),
+      rateLimiter: createRateLimiter(parts.changesPerSecond, seed | 1),
     })
     this.loop = new WorkerLoop({
       sockets: this.sockets,
       packets,
       pending,
       ring,
-      touches: refreshes,
+      refreshes: refreshes,
       outcomes: new OutcomeRing(producer.outcomes),
       control,
       counts,
-      gather: new WakeupCoalescer(0),
+      coalescer: new WakeupCoalescer(0),
       requestTimeoutMs: COMMIT_TIMEOUT_MS,
       maxWaiting: MAX_WAITING,
       now: () => clock.now(),

@@ -5,7 +5,7 @@ import { createHmac } from 'node:crypto'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { parseBearerToken } from '@skep/tracker/admin/auth/guard.ts'
 import { Tokens } from '@skep/tracker/admin/auth/tokens.ts'
-import { Gate } from '@skep/tracker/frontend/auth/authenticator.ts'
+import { Authenticator } from '@skep/tracker/frontend/auth/authenticator.ts'
 import { encodePasskey, keySecret } from '@skep/tracker/frontend/auth/passkey.ts'
 import { ADMITTED } from '@skep/tracker/frontend/auth/rejections.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
@@ -50,12 +50,12 @@ function cluster(): { store: Store; passkeys: string[]; key: Parameters<typeof s
 
 export function credentialTargets(): FuzzTarget[] {
   const { store, passkeys, key } = cluster()
-  const gate = new Gate(store, () => SECONDS * 1000)
+  const gate = new Authenticator(store, () => SECONDS * 1000)
   const shown = new PresentedCredential()
   const words = new Int32Array(5)
   const tokens = new Tokens()
   tokens.setRoot([TOKEN])
-  const admits = (): boolean => gate.judge(shown, words, 0) === ADMITTED
+  const admits = (): boolean => gate.authenticate(shown, words, 0) === ADMITTED
   const byUdp = signedUrlData(key, ANNOUNCE, '/announce', hmac)
   const url = (random: Random): string =>
     random.pick([`/announce?t=${random.pick(passkeys)}`, `/t/${random.pick(passkeys)}/announce`, byUdp])
@@ -63,7 +63,7 @@ export function credentialTargets(): FuzzTarget[] {
     target('passkeys in URL data', (random, keep) => {
       const bytes = mutateBytes(random, Buffer.from(url(random), 'latin1'), MAX_URL_LENGTH)
       keep(bytes)
-      shown.urlData(bytes, bytes.length, ANNOUNCE, 0, ANNOUNCE.length)
+      shown.parseUrlData(bytes, bytes.length, ANNOUNCE, 0, ANNOUNCE.length)
       const text = Buffer.from(bytes).toString('latin1')
       const good = [...passkeys, byUdp.slice('/announce?'.length)].some((each) => text.includes(each))
       if (admits() && !good) throw new Error('let in without a passkey')
@@ -73,7 +73,7 @@ export function credentialTargets(): FuzzTarget[] {
       const signed = signedTarget(key, '/announce?port=1', { hmac, atSeconds: SECONDS, nonce }).slice(10)
       const text = mutateText(random, signed, MAX_URL_LENGTH)
       keep(text)
-      shown.signedQuery('/announce', text, 0, text.length)
+      shown.parseSignedQuery('/announce', text, 0, text.length)
       if (admits() && text !== signed) throw new Error('let in by a signature of something else')
     }),
     target('authorization headers', (random, keep) => {
@@ -81,7 +81,7 @@ export function credentialTargets(): FuzzTarget[] {
       const text = mutateText(random, right, MAX_URL_LENGTH)
       keep(text)
       const given = parseBearerToken(text)
-      if (given !== null && given !== TOKEN && tokens.shown(given) !== null)
+      if (given !== null && given !== TOKEN && tokens.authenticate(given) !== null)
         throw new Error('let in by another token')
     }),
     target('client keys', (random, keep) => {

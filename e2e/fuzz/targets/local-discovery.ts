@@ -2,7 +2,7 @@
 // Accepted messages must be well formed, and the mDNS responder's output must be encodable.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { Findings } from '@skep/tracker/multicast/dns-sd/resolver.ts'
+import { ServiceResolver } from '@skep/tracker/multicast/dns-sd/resolver.ts'
 import { Responder } from '@skep/tracker/multicast/dns-sd/responder.ts'
 import { type DnsMessage, decodeDns, encodeDns, labelsOf, MDNS_PORT } from '@skep/wire/net/dns.ts'
 import { decodeLocalAnnounce, encodeLocalAnnounce, MAX_LSD_BYTES } from '@skep/wire/bittorrent/lsd.ts'
@@ -37,7 +37,7 @@ let now = 0
 responder.advertise(
   {
     ...{ instance: 'Skep 1', host: 'skep', addresses: ['10.0.0.1'] },
-    services: [{ type: '_skep._tcp', port: 8168, texts: ['id=1'] }],
+    services: [{ type: '_skep._tcp', port: 8168, txt: ['id=1'] }],
   },
   now,
 )
@@ -56,11 +56,11 @@ export const localTargets = (): FuzzTarget[] => [
     if (message === null) return
     for (const { name } of message.answers)
       if (labelsOf(name).some((label) => label === '')) throw new Error(`an empty label in ${name}`)
-    new Findings(['_skep._tcp.local']).take(message)
+    new ServiceResolver(['_skep._tcp.local']).addResponse(message)
     // Advance the clock, so that the responder goes through probing, conflicts and announcements.
     now += random.below(100)
     const received = { message, address: '10.0.0.9', port: random.pick([4000, MDNS_PORT]) }
-    for (const outgoing of [...responder.take(received, now), ...responder.tick(now)])
+    for (const outgoing of [...responder.receive(received, now), ...responder.tick(now)])
       encodeDns(outgoing.message)
   }),
 ]

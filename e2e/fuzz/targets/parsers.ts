@@ -9,7 +9,7 @@ import { readInfoHashes } from '@skep/tracker/admin/access/info-hash-list.ts'
 import { TABLE } from '@skep/tracker/config/table.ts'
 import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/frontend/http/announce/query.ts'
 import { fuzzBench, fuzzDatagram } from '@skep/tracker/frontend/udp/fuzz.case.case.ts'
-import { readPeers } from '@skep/tracker/server/startup/peers-file.ts'
+import { parsePeers } from '@skep/tracker/server/startup/peers-file.ts'
 import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodePeers } from '@skep/wire/bittorrent/compact.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
@@ -260,7 +260,7 @@ const peersTarget = (): FuzzTarget =>
     const text = mutateText(random, PEERS, MAX_TEXT_LENGTH)
     keep(text)
     try {
-      readPeers(text, 'p')
+      parsePeers(text, 'p')
     } catch (error) {
       // An error that names the file is an expected rejection. Any other error is a bug.
       if (!/^peers file p: ./.test((error as Error).message)) throw error

@@ -6,8 +6,8 @@ import { createValidator } from '@bufbuild/protovalidate'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { bodyOf } from '@skep/tracker/frontend/http/body.ts'
 import { endOfHead, readHead } from '@skep/tracker/frontend/http/head.ts'
-import { BadToken, Pages } from '@skep/tracker/frontend/listing/pages.ts'
-import { rowText, World } from '@skep/tracker/frontend/listing/world.case.ts'
+import { InvalidPageTokenError, Paginator } from '@skep/tracker/frontend/listing/pages.ts'
+import { rowText, SwarmModel } from '@skep/tracker/frontend/listing/world.case.ts'
 import { MAX_CALL_BYTES } from '@skep/tracker/frontend/rpc/service.ts'
 import {
   AnnounceRequestSchema,
@@ -74,9 +74,9 @@ function request(random: Random): string {
 
 export function callTargets(): FuzzTarget[] {
   const validator = createValidator()
-  const world = new World()
+  const world = new SwarmModel()
   for (let n = 0; n < 5; n++) world.peer(n, 1, 'seeder')
-  const pages = new Pages(world.store, 'fuzz')
+  const pages = new Paginator(world.store, 'fuzz')
   const schemas = [
     ...[AnnounceRequestSchema, ScrapeRequestSchema, PublishRequestSchema],
     ...[ListSwarmsRequestSchema, WatchSwarmsRequestSchema],
@@ -136,7 +136,7 @@ export function callTargets(): FuzzTarget[] {
         const { rows, total } = pages.page(ALL, 2, token, rowText)
         if (rows.length > 2 || total !== 5) throw new Error(`${rows.length} rows of ${total}`)
       } catch (error) {
-        if (!(error instanceof BadToken)) throw error
+        if (!(error instanceof InvalidPageTokenError)) throw error
       }
     }),
   ]

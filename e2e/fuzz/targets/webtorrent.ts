@@ -5,7 +5,7 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
 import { LocalReplica, MEMBER } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { webCounts } from '@skep/tracker/frontend/ws/connection/counters.ts'
-import { type Browser, BrowserRegistry, type Client } from '@skep/tracker/frontend/ws/connection/peer-registry.ts'
+import { type WebPeer, PeerRegistry, type Client } from '@skep/tracker/frontend/ws/connection/peer-registry.ts'
 import { WebTracker } from '@skep/tracker/frontend/ws/tracker.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
@@ -14,10 +14,10 @@ const MAX_MESSAGE_LENGTH = 4000
 const id = (n: number): string => `-WW0210-${String(n).padStart(12, '\xff')}`
 
 class FakeClient implements Client {
-  readonly gone = false
+  readonly isClosed = false
   readonly from = { v6: false, words: new Int32Array(4) }
-  readonly shown = new PresentedCredential()
-  readonly browsers = new Set<Browser>()
+  readonly credential = new PresentedCredential()
+  readonly peers = new Set<WebPeer>()
   /** Throws unless the message sent to the browser is valid JSON. */
   send(text: string): boolean {
     JSON.parse(text)
@@ -58,7 +58,7 @@ export function webTarget(): FuzzTarget {
       control,
       producer,
       counts: webCounts(),
-      roll: new BrowserRegistry(),
+      registry: new PeerRegistry(),
       requestTimeoutMs: 1000,
       maxWaiting: 8,
     },
@@ -73,7 +73,7 @@ export function webTarget(): FuzzTarget {
       const bytes = mutateBytes(random, Buffer.from(`${'h'.repeat(19)}1${id(1)}${id(2)}{}`, 'latin1'), 200)
       keep(bytes)
       // Other replicas are trusted to send valid JSON, so skip inputs with a mutated payload.
-      if (bytes.length <= 60 || Buffer.from(bytes.subarray(60)).toString() === '{}') tracker.relayed(bytes)
+      if (bytes.length <= 60 || Buffer.from(bytes.subarray(60)).toString() === '{}') tracker.handleRelayed(bytes)
     } else {
       const text = random.below(3) === 0 ? good(random) : mutateText(random, good(random), MAX_MESSAGE_LENGTH)
       keep(text)
@@ -82,7 +82,7 @@ export function webTarget(): FuzzTarget {
     if (random.below(64) === 0) tracker.closed(client)
     if (random.below(16) !== 0) return
     tracker.sweep(nowMs)
-    tracker.tend(nowMs)
+    tracker.refreshPeers(nowMs)
     tracker.pending.publish(control)
     replica.turn()
     tracker.drain()

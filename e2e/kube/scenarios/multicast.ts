@@ -4,7 +4,7 @@
 // announce throughout.
 
 import { runProgram } from '@skep/testing/harness/processes.ts'
-import type { Found } from '../../../tracker/multicast/common/discovery-client.ts'
+import type { DiscoveredCluster } from '../../../tracker/multicast/common/discovery-client.ts'
 import { type GroupClientProcess, type GroupReport, startGroupClient } from '../../lan/multicast-client.ts'
 import {
   CLUSTER,
@@ -72,7 +72,7 @@ async function waitUntilDiscovered(world: ScenarioContext): Promise<void> {
   await waitFor('skep discover finds the cluster', 30, async () => {
     const { clusterID, leader } = await statusOf(world)
     const { out, err } = await runProgram(command, { env: lab.env })
-    const [found] = JSON.parse(out || '[]') as Found[]
+    const [found] = JSON.parse(out || '[]') as DiscoveredCluster[]
     if (found === undefined) return err.trim()
     const urls = found.announceList.flat()
     const missingNode = lab.nodes.find(

@@ -27,10 +27,10 @@ async function setUp(t: TestContext, path: (folder: string) => string, before?: 
   const options = {
     path: path(folder),
     option: '--deny-list',
-    of: INFO_HASH,
-    memory: join(folder, 'memory'),
-    scope: 'cluster-1',
-    entries: () => (commits.at(-1) ?? '').length / 40,
+    entryType: INFO_HASH,
+    digestPath: join(folder, 'memory'),
+    clusterId: 'cluster-1',
+    activeEntryCount: () => (commits.at(-1) ?? '').length / 40,
     log: openLogger(
       { level: 'info', format: 'json', name: 'r0' },
       { write: (line) => lines.push(JSON.parse(line).msg) },
@@ -52,13 +52,13 @@ async function setUp(t: TestContext, path: (folder: string) => string, before?: 
     commits,
     lines,
     next: () => next.promise,
-    refuseOnce: () => {
+    failNextCommit: () => {
       failuresLeft = 1
     },
-    async start(scope = options.scope) {
-      const file = await watchAccessFile({ ...options, scope })
+    async start(clusterId = options.clusterId) {
+      const file = await watchAccessFile({ ...options, clusterId })
       open.push(file)
-      await file.look()
+      await file.checkNow()
       return file
     },
   }
@@ -82,7 +82,7 @@ test('commits the list at startup and on change, but not when only comments or o
   await w.next()
   assert.equal(w.commits.at(-1), A + B)
   writeFileSync(denyListPath(w.folder), `# nothing new\n${A.toUpperCase()}\n\n${B}\n`)
-  await file.look()
+  await file.checkNow()
   assert.equal(w.commits.length, 2)
 })
 
@@ -90,8 +90,8 @@ test('rejects a file with invalid lines entirely and logs the line numbers once'
   const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), `${A}\n`))
   const file = await w.start()
   writeFileSync(denyListPath(w.folder), `${A}\nnot a hash\n${B}x\n`)
-  await file.look()
-  await file.look()
+  await file.checkNow()
+  await file.checkNow()
   assert.deepEqual(w.commits, [A])
   const errors = w.lines.filter((line) => line.includes('not an info_hash'))
   assert.equal(errors.length, 1)
@@ -102,7 +102,7 @@ test('keeps the current list when the file is deleted', async (t) => {
   const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
   const file = await w.start()
   rmSync(denyListPath(w.folder))
-  await file.look()
+  await file.checkNow()
   assert.deepEqual(w.commits, [A])
   assert.ok(w.lines.some((line) => line.includes('no such file')))
   writeFileSync(denyListPath(w.folder), B)
@@ -113,18 +113,18 @@ test('keeps the list when the file is truncated to zero bytes, and clears it whe
   const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
   const file = await w.start()
   writeFileSync(denyListPath(w.folder), '')
-  await file.look()
+  await file.checkNow()
   assert.deepEqual(w.commits, [A])
-  assert.match(file.fault(), /--deny-list .*deny.txt: the file is empty, but the active list has 1 entry;/)
+  assert.match(file.error(), /--deny-list .*deny.txt: the file is empty, but the active list has 1 entry;/)
   writeFileSync(denyListPath(w.folder), '# no entries\n')
-  await file.look()
-  assert.deepEqual([w.commits, file.fault()], [[A, ''], ''])
+  await file.checkNow()
+  assert.deepEqual([w.commits, file.error()], [[A, ''], ''])
 })
 
 test('rejects pipes, devices, directories and oversized files without blocking', POSIX, async (t) => {
   const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
   const file = await w.start()
-  for (const [make, fault] of [
+  for (const [make, error] of [
     [() => execFileSync('mkfifo', [denyListPath(w.folder)]), /it is a named pipe, not a regular file/],
     [() => symlinkSync('/dev/zero', denyListPath(w.folder)), /it is a device/],
     [() => mkdirSync(denyListPath(w.folder)), /it is a directory/],
@@ -135,8 +135,8 @@ test('rejects pipes, devices, directories and oversized files without blocking',
   ] as const) {
     rmSync(denyListPath(w.folder), { recursive: true })
     make()
-    await file.look()
-    assert.match(file.fault(), fault)
+    await file.checkNow()
+    assert.match(file.error(), error)
   }
   assert.deepEqual(w.commits, [A])
 })
@@ -188,9 +188,9 @@ test('after a restart, commits the file only if its content or the cluster ID ch
 
 test('retries a failed commit at the next check', async (t) => {
   const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
-  w.refuseOnce()
+  w.failNextCommit()
   const file = await w.start()
-  await file.look()
+  await file.checkNow()
   assert.deepEqual(w.commits, [A])
   assert.ok(w.lines.some((line) => line.includes('no leader; retrying')))
 })
@@ -225,7 +225,7 @@ test('parses info_hashes as hex, base32 or magnet links and rejects other text',
 
 test('lists the first 10 invalid lines and counts the rest', () => {
   const read = readInfoHashes('x\n'.repeat(1000))
-  assert.ok(!read.ok && read.faults.length === 11 && read.faults[10] === 'and 990 more')
+  assert.ok(!read.ok && read.errors.length === 11 && read.errors[10] === 'and 990 more')
 })
 
 test('accepts CRLF line endings and a file without entries', () => {

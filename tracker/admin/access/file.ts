@@ -29,14 +29,14 @@ export type AccessFileOptions = {
    * Path of the file that stores the digest of the last committed list. It prevents a restart from committing
    * an unchanged file again, which would undo changes made through the admin API.
    */
-  readonly memory: string
+  readonly digestPath: string
   /** The cluster ID. The stored digest is valid only for this cluster. */
-  readonly scope: string
+  readonly clusterId: string
   /** Commits the list. If the promise rejects, the commit is retried. */
   readonly commit: (hashes: InfoHashes) => Promise<void>
-  readonly of: ListEntryType
+  readonly entryType: ListEntryType
   /** Returns the number of entries in the active list. */
-  readonly entries: () => number
+  readonly activeEntryCount: () => number
   readonly log: Logger
 }
 
@@ -44,9 +44,9 @@ export type AccessFile = {
   /**
    * Checks the file now and resolves when its content has been processed. Used by tests and signal handlers.
    */
-  look(): Promise<void>
+  checkNow(): Promise<void>
   /** Returns the reason why the file's current content is not applied, or '' if it is applied. */
-  fault(): string
+  error(): string
   /** Stops watching. Does not wait for pending reads, because a read may hang forever. */
   stop(): void
 }
@@ -54,43 +54,43 @@ export type AccessFile = {
 export async function watchAccessFile(options: AccessFileOptions): Promise<AccessFile> {
   const { path, log } = options
   const file = new SettledFile(path)
-  let committed = await committedDigest(options)
+  let committed = await readCommittedDigest(options)
   let lastError = ''
   let stopped = false
-  const folders = watchFolders(path, () => void look())
+  const folders = watchFolders(path, () => void checkNow())
   const stopping = new AbortController()
 
   /** Records the current error and logs it only if it differs from the previous one. */
-  const reportError = (fault: string): void => {
-    if (fault !== lastError && fault !== '')
-      log.warn({ file: path }, `${options.option} ${path}: ${fault}; keeping the current list`)
-    lastError = fault
+  const reportError = (error: string): void => {
+    if (error !== lastError && error !== '')
+      log.warn({ file: path }, `${options.option} ${path}: ${error}; keeping the current list`)
+    lastError = error
   }
 
-  const follow = async (): Promise<void> => folders.follow(await file.targetDirectory(stopping.signal))
+  const watchTarget = async (): Promise<void> => folders.watchTarget(await file.targetDirectory(stopping.signal))
   const checkOnce = async (): Promise<void> => {
     const found = await file.text(stopping.signal)
     if (found.kind === 'stopped' || found.kind === 'same') return
     if (found.kind === 'fault') {
-      if (!found.isTransient) await follow()
+      if (!found.isTransient) await watchTarget()
       return reportError(found.error)
     }
-    await follow()
-    const read = parseListFile(found.text, options.entries(), options.of)
-    if (!read.ok) return reportError(read.faults.join('; '))
+    await watchTarget()
+    const read = parseListFile(found.text, options.activeEntryCount(), options.entryType)
+    if (!read.ok) return reportError(read.errors.join('; '))
     reportError('')
     const { hashes } = read
     if (hashes.digest === committed) return
     await options.commit(hashes)
     committed = hashes.digest
     await saveCommittedDigest(options, committed)
-    log.info({ file: path, entries: hashes.count }, `${options.option}: list applied`)
+    log.info({ file: path, activeEntryCount: hashes.count }, `${options.option}: list applied`)
   }
 
   // Checks run one at a time. All callers that arrive during a check share the next one.
   let running: Promise<void> = Promise.resolve()
   let waiting: Promise<void> | null = null
-  const look = (): Promise<void> => {
+  const checkNow = (): Promise<void> => {
     waiting ??= running.then(() => {
       waiting = null
       running = stopped
@@ -99,18 +99,18 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
             if (stopped) return
             lastError = `${error instanceof Error ? error.message : String(error)}; retrying`
             log.warn({ file: path }, `${options.option} ${path}: ${lastError}`)
-            void wait(RETRY_MS, undefined, { ref: false, signal: stopping.signal }).then(look, () => {})
+            void wait(RETRY_MS, undefined, { ref: false, signal: stopping.signal }).then(checkNow, () => {})
           })
       return running
     })
     return waiting
   }
-  const timer = setInterval(() => void look(), POLL_INTERVAL_MS)
+  const timer = setInterval(() => void checkNow(), POLL_INTERVAL_MS)
   timer.unref()
-  void look()
+  void checkNow()
   return {
-    look,
-    fault: () => (lastError === '' ? '' : `${options.option} ${path}: ${lastError}`),
+    checkNow,
+    error: () => (lastError === '' ? '' : `${options.option} ${path}: ${lastError}`),
     stop() {
       stopped = true
       stopping.abort()
@@ -124,7 +124,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
  * Watches the directory that contains `path` and the directory of its symlink target. Call `follow` with the
  * target directory, which changes when a symlink is swapped.
  */
-function watchFolders(path: string, wake: () => void): { follow(target: string): void; close(): void } {
+function watchFolders(path: string, onChange: () => void): { watchTarget(target: string): void; close(): void } {
   const watchers = new Map<string, FSWatcher>()
   let closed = false
   const unwatch = (folder: string): void => {
@@ -132,13 +132,13 @@ function watchFolders(path: string, wake: () => void): { follow(target: string):
     watchers.delete(folder)
   }
   return {
-    follow(target) {
+    watchTarget(target) {
       const folders = new Set([dirname(resolve(path)), target])
       for (const folder of watchers.keys()) if (!folders.has(folder)) unwatch(folder)
       for (const folder of folders) {
         if (watchers.has(folder) || closed) continue
         try {
-          const watcher = watch(folder, { persistent: false }, wake)
+          const watcher = watch(folder, { persistent: false }, onChange)
           watchers.set(folder, watcher)
           watcher.on('error', () => unwatch(folder))
         } catch {
@@ -157,23 +157,23 @@ function watchFolders(path: string, wake: () => void): { follow(target: string):
  * Returns the stored digest of the last committed list, or '' if there is none or it belongs to another
  * cluster.
  */
-export async function committedDigest({ memory, scope }: DigestLocation): Promise<string> {
-  const [of, digest = ''] = (await readFile(memory, 'utf8').catch(() => '')).trim().split(' ')
-  return of === scope ? digest : ''
+export async function readCommittedDigest({ digestPath, clusterId }: DigestLocation): Promise<string> {
+  const [entryType, digest = ''] = (await readFile(digestPath, 'utf8').catch(() => '')).trim().split(' ')
+  return entryType === clusterId ? digest : ''
 }
 
-export const saveCommittedDigest = ({ memory, scope }: DigestLocation, digest: string): Promise<void> =>
-  writeFile(memory, `${scope} ${digest}\n`)
+export const saveCommittedDigest = ({ digestPath, clusterId }: DigestLocation, digest: string): Promise<void> =>
+  writeFile(digestPath, `${clusterId} ${digest}\n`)
 
-type DigestLocation = Pick<AccessFileOptions, 'memory' | 'scope'>
+type DigestLocation = Pick<AccessFileOptions, 'digestPath' | 'clusterId'>
 
 /**
  * Parses a list file. `entries` is the size of the active list. A zero-byte file is rejected unless the
  * active list is empty too.
  */
-export function parseListFile(text: string, entries: number, of: ListEntryType): ListParseResult {
-  if (text !== '' || entries === 0) return readInfoHashes(text, of)
+export function parseListFile(text: string, entries: number, entryType: ListEntryType): ListParseResult {
+  if (text !== '' || entries === 0) return readInfoHashes(text, entryType)
   // A zero-byte file is most likely about to be rewritten, or the disk is full.
-  const why = `the file is empty, but the active list has ${counted(entries, 'entry', 'entries')}; to clear the list, write a single # to the file`
-  return { ok: false, faults: [why] }
+  const reason = `the file is empty, but the active list has ${counted(entries, 'entry', 'entries')}; to clear the list, write a single # to the file`
+  return { ok: false, errors: [reason] }
 }

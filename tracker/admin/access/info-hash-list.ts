@@ -21,37 +21,37 @@ export type InfoHashes = {
 
 export type ListParseResult =
   | { readonly ok: true; readonly hashes: InfoHashes }
-  | { readonly ok: false; readonly faults: readonly string[] }
+  | { readonly ok: false; readonly errors: readonly string[] }
 
 /** The type of entry that a list contains. */
 export type ListEntryType = {
   /** Parses an entry into 40 hex digits. Returns null if the text is not a valid entry. */
-  readonly read: (text: string) => string | null
-  readonly noun: string
+  readonly parse: (text: string) => string | null
+  readonly description: string
 }
-export const INFO_HASH: ListEntryType = { read: readInfoHash, noun: 'an info_hash' }
+export const INFO_HASH: ListEntryType = { parse: readInfoHash, description: 'an info_hash' }
 export const NETWORK: ListEntryType = {
-  read: (text) => {
+  parse: (text) => {
     const network = parseNetwork(text)
     return network === null ? null : Buffer.from(network).toString('hex')
   },
-  noun: 'a network such as 192.0.2.0/24',
+  description: 'a network such as 192.0.2.0/24',
 }
 
-export function readInfoHashes(text: string, of = INFO_HASH): ListParseResult {
+export function readInfoHashes(text: string, entryType = INFO_HASH): ListParseResult {
   const found = new Set<string>()
-  const faults: string[] = []
+  const errors: string[] = []
   let invalidLines = 0
   text.split('\n').forEach((line, index) => {
     const entry = line.replace(/#.*$/, '').trim()
     if (entry === '') return
-    const hash = of.read(entry)
+    const hash = entryType.parse(entry)
     if (hash !== null) found.add(hash)
     else if (++invalidLines <= MAX_REPORTED_ERRORS)
-      faults.push(`line ${index + 1}: ${shorten(entry)} is not ${of.noun}`)
+      errors.push(`line ${index + 1}: ${shorten(entry)} is not ${entryType.description}`)
   })
-  if (invalidLines > MAX_REPORTED_ERRORS) faults.push(`and ${invalidLines - MAX_REPORTED_ERRORS} more`)
-  return invalidLines > 0 ? { ok: false, faults } : { ok: true, hashes: infoHashes([...found]) }
+  if (invalidLines > MAX_REPORTED_ERRORS) errors.push(`and ${invalidLines - MAX_REPORTED_ERRORS} more`)
+  return invalidLines > 0 ? { ok: false, errors } : { ok: true, hashes: infoHashes([...found]) }
 }
 
 /** Builds a sorted, deduplicated list from entries of 40 hex digits each. */

@@ -9,7 +9,7 @@ import { TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import { type Changes, changesOf, type Propose } from '../control/changes.ts'
+import { type Changes, createChanges, type Propose } from '../control/changes.ts'
 import { ALLOW, DENY } from '../../swarm/table/access.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
@@ -17,7 +17,7 @@ import { type AnyList, DENIED_NETWORKS } from '../../swarm/table/networks.ts'
 import { Store } from '../../swarm/table/store.ts'
 import {
   type AccessFile,
-  committedDigest,
+  readCommittedDigest,
   parseListFile,
   saveCommittedDigest,
   watchAccessFile,
@@ -44,12 +44,12 @@ export class InvalidListError extends Error {
 
 export type ListName = 'allow' | 'deny' | 'networks'
 
-type Lists = Pick<TrackerConfig, 'allowList' | 'denyList' | 'denyNetworks' | 'dataDir'>
+type ListConfig = Pick<TrackerConfig, 'allowList' | 'denyList' | 'denyNetworks' | 'dataDir'>
 type InitialList = {
   readonly path: string
   readonly name: ListName
   readonly list: AnyList
-  readonly of: ListEntryType
+  readonly entryType: ListEntryType
   readonly option: string
   readonly text: string
   readonly hashes: InfoHashes
@@ -69,44 +69,44 @@ export type AccessFiles = {
    * Commits the initial lists and then starts watching their files. Rejects with an InvalidListError if a
    * list cannot be applied.
    */
-  settle(replica: OpenedReplica, signal: AbortSignal): Promise<void>
+  applyAndWatch(replica: OpenedReplica, signal: AbortSignal): Promise<void>
   /** Returns, for each list, the reason why its file is not applied, or '' if it is applied. */
-  faults(): Readonly<Record<ListName, string>>
+  errors(): Readonly<Record<ListName, string>>
   stop(): void
 }
 
 /** Reads the configured list files. Rejects with an InvalidListError if one is unreadable or invalid. */
-export async function accessFiles(config: Lists, log: Logger, signal: AbortSignal): Promise<AccessFiles> {
-  const first: InitialList[] = []
+export async function openAccessFiles(config: ListConfig, log: Logger, signal: AbortSignal): Promise<AccessFiles> {
+  const initialLists: InitialList[] = []
   for (const [name, path, list] of [
     ['allow', config.allowList, ALLOW],
     ['deny', config.denyList, DENY],
     ['networks', config.denyNetworks, DENIED_NETWORKS],
   ] as const)
-    if (path !== null) first.push(await readInitialList(name, path, list, signal))
+    if (path !== null) initialLists.push(await readInitialList(name, path, list, signal))
   const watched = new Map<ListName, AccessFile>()
-  const errorOf = (name: ListName): string => watched.get(name)?.fault() ?? ''
+  const errorOf = (name: ListName): string => watched.get(name)?.error() ?? ''
   return {
-    async settle(replica, until) {
-      if (first.length === 0) return
+    async applyAndWatch(replica, until) {
+      if (initialLists.length === 0) return
       const store = new Store(replica.store)
-      const changes = changesOf(store, replica.propose)
+      const changes = createChanges(store, replica.propose)
       await Promise.race([replica.serving, replica.failed, aborted(until)])
-      for (const one of first) {
+      for (const initial of initialLists) {
         if (until.aborted) return
         // A newly bootstrapped cluster has empty lists, even if an earlier cluster committed this file.
-        const scope = clusterIdOf(store)
-        const memory = join(config.dataDir, `${one.name}-list.seen`)
-        await commitInitialList(one, { scope, memory }, changes, replica, until, log)
+        const clusterId = clusterIdOf(store)
+        const digestPath = join(config.dataDir, `${initial.name}-list.seen`)
+        await commitInitialList(initial, { clusterId, digestPath }, changes, replica, until, log)
         const options = {
-          ...{ path: one.path, option: one.option, of: one.of, scope, memory, log },
-          commit: ({ bytes }: InfoHashes) => commit(changes, one.list, bytes),
-          entries: () => changes.access(one.list).entries,
+          ...{ path: initial.path, option: initial.option, entryType: initial.entryType, clusterId, digestPath, log },
+          commit: ({ bytes }: InfoHashes) => commit(changes, initial.list, bytes),
+          activeEntryCount: () => changes.access(initial.list).entries,
         }
-        watched.set(one.name, await watchAccessFile(options))
+        watched.set(initial.name, await watchAccessFile(options))
       }
     },
-    faults: () => ({ allow: errorOf('allow'), deny: errorOf('deny'), networks: errorOf('networks') }),
+    errors: () => ({ allow: errorOf('allow'), deny: errorOf('deny'), networks: errorOf('networks') }),
     stop() {
       for (const file of watched.values()) file.stop()
     },
@@ -119,16 +119,16 @@ async function readInitialList(
   list: AnyList,
   signal: AbortSignal,
 ): Promise<InitialList> {
-  const [option, of] = name === 'networks' ? ['--deny-networks', NETWORK] : [`--${name}-list`, INFO_HASH]
+  const [option, entryType] = name === 'networks' ? ['--deny-networks', NETWORK] : [`--${name}-list`, INFO_HASH]
   const found = await new SettledFile(path).text(signal)
   if (found.kind === 'stopped' || found.kind === 'same')
-    return { path, name, list, of, option, text: '', hashes: NO_HASHES }
+    return { path, name, list, entryType, option, text: '', hashes: NO_HASHES }
   if (found.kind === 'fault')
     throw new InvalidListError(`${option} ${path}: ${found.error}. ${UNREADABLE_LIST_HINT}`, found.isTransient)
-  const read = parseListFile(found.text, 0, of)
+  const read = parseListFile(found.text, 0, entryType)
   if (!read.ok)
-    throw new InvalidListError(`${option} ${path}, ${read.faults.join('; ')}. ${UNREADABLE_LIST_HINT}`, false)
-  return { path, name, list, of, option, text: found.text, hashes: read.hashes }
+    throw new InvalidListError(`${option} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`, false)
+  return { path, name, list, entryType, option, text: found.text, hashes: read.hashes }
 }
 
 const NO_HASHES: InfoHashes = { bytes: new Uint8Array(0), count: 0, digest: '' }
@@ -148,7 +148,7 @@ async function commit(changes: Changes, list: AnyList, bytes: Uint8Array): Promi
   // The leader may have committed the same list from its own file already. Only the leader can change lists.
   if (isApplied(changes, list, bytes)) return
   const changed = await changes.changeAccess(list, 'replace', null, bytes)
-  if (changed.kind !== 'done') throw new Error(changed.why)
+  if (changed.kind !== 'done') throw new Error(changed.reason)
 }
 
 /**
@@ -156,27 +156,27 @@ async function commit(changes: Changes, list: AnyList, bytes: Uint8Array): Promi
  * cluster already has another list or the wait for the leader times out.
  */
 async function commitInitialList(
-  { path, list, of, option, text, hashes }: InitialList,
-  seen: { readonly scope: string; readonly memory: string },
+  { path, list, entryType, option, text, hashes }: InitialList,
+  digestLocation: { readonly clusterId: string; readonly digestPath: string },
   changes: Changes,
   replica: OpenedReplica,
   signal: AbortSignal,
   log: Logger,
 ): Promise<void> {
-  if ((await committedDigest(seen)) === hashes.digest) return
-  const read = parseListFile(text, changes.access(list).entries, of)
+  if ((await readCommittedDigest(digestLocation)) === hashes.digest) return
+  const read = parseListFile(text, changes.access(list).entries, entryType)
   if (!read.ok)
-    throw new InvalidListError(`${option} ${path}, ${read.faults.join('; ')}. ${UNREADABLE_LIST_HINT}`, false)
+    throw new InvalidListError(`${option} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`, false)
   const until = performance.now() + LEADER_WAIT_MS
   while (!signal.aborted) {
     if (isApplied(changes, list, hashes.bytes)) break
     const changed = await changes.changeAccess(list, 'replace', null, hashes.bytes)
     if (changed.kind === 'done') break
     if (changed.kind === 'full' || changed.kind === 'invalid')
-      throw new InvalidListError(`${option} ${path}: ${changed.why}. ${UNREADABLE_LIST_HINT}`, false)
+      throw new InvalidListError(`${option} ${path}: ${changed.reason}. ${UNREADABLE_LIST_HINT}`, false)
     const { role } = await replica.status()
-    const givesUp = role !== 'leader' && (changes.access(list).revision > 0 || performance.now() > until)
-    if (givesUp) {
+    const shouldGiveUp = role !== 'leader' && (changes.access(list).revision > 0 || performance.now() > until)
+    if (shouldGiveUp) {
       log.warn(
         { file: path },
         `${option} ${path}: the leader did not apply this list; keeping the cluster's current list`,
@@ -186,6 +186,6 @@ async function commitInitialList(
     await wait(COMMIT_RETRY_MS, undefined, { signal }).catch(() => {})
   }
   if (signal.aborted) return
-  await saveCommittedDigest(seen, hashes.digest)
-  log.info({ file: path, entries: hashes.count }, `${option}: list applied`)
+  await saveCommittedDigest(digestLocation, hashes.digest)
+  log.info({ file: path, activeEntryCount: hashes.count }, `${option}: list applied`)
 }

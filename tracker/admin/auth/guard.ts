@@ -11,27 +11,27 @@ export type Headers = {
   readonly origin?: string | undefined
 }
 
-export type Refusal = {
+export type AuthRejection = {
   readonly kind: 'refused'
   readonly status: number
   readonly code: string
   readonly message: string
   /** True if a token was presented but is not valid. */
-  readonly wrongToken: boolean
+  readonly isInvalidToken: boolean
 }
 
 /** Authentication result. `open`: the path needs no token. `known`: a valid token was presented. */
 export type AuthResult =
-  | Refusal
+  | AuthRejection
   | { readonly kind: 'open' }
-  | { readonly kind: 'known'; readonly shown: PresentedToken }
+  | { readonly kind: 'known'; readonly token: PresentedToken }
 
 /**
  * Protects against DNS rebinding, in which a page on evil.example resolves its own name to 127.0.0.1 and
  * reaches this port with `Host: evil.example`. Allows only IP addresses, localhost, `names`, and those names
  * followed by a domain (`r0` also allows `r0.skep.default.svc`).
  */
-export function hostAllowed(host: string | undefined, names: readonly string[]): boolean {
+export function isHostAllowed(host: string | undefined, names: readonly string[]): boolean {
   const name = hostName(host)
   if (name === null) return false
   if (isIP(name) !== 0 || name === 'localhost') return true
@@ -46,27 +46,27 @@ export function authenticate(
   headers: Headers,
   find: (token: string) => PresentedToken | null,
   names: readonly string[],
-  open: boolean,
+  isPublic: boolean,
 ): AuthResult {
-  if (!hostAllowed(headers.host, names))
-    return refused(403, 'permission_denied', "the Host header does not name this replica; use the replica's IP address")
-  if (headers.origin !== undefined && !hostAllowed(headers.origin.replace(/^\w+:\/\//, ''), names))
-    return refused(403, 'permission_denied', 'cross-origin requests to the control API are not allowed')
-  if (open) return { kind: 'open' }
-  const given = parseBearerToken(headers.authorization)
-  if (given === null)
-    return refused(401, 'unauthenticated', 'the control API requires a token (Authorization: Bearer TOKEN)')
-  const shown = find(given)
-  return shown === null
-    ? refused(401, 'unauthenticated', INVALID_TOKEN_MESSAGE, true)
-    : { kind: 'known', shown }
+  if (!isHostAllowed(headers.host, names))
+    return rejection(403, 'permission_denied', "the Host header does not name this replica; use the replica's IP address")
+  if (headers.origin !== undefined && !isHostAllowed(headers.origin.replace(/^\w+:\/\//, ''), names))
+    return rejection(403, 'permission_denied', 'cross-origin requests to the control API are not allowed')
+  if (isPublic) return { kind: 'open' }
+  const provided = parseBearerToken(headers.authorization)
+  if (provided === null)
+    return rejection(401, 'unauthenticated', 'the control API requires a token (Authorization: Bearer TOKEN)')
+  const token = find(provided)
+  return token === null
+    ? rejection(401, 'unauthenticated', INVALID_TOKEN_MESSAGE, true)
+    : { kind: 'known', token }
 }
 
 const INVALID_TOKEN_MESSAGE = 'invalid token: it was revoked, has expired or belongs to another cluster'
 
-const refused = (status: number, code: string, message: string, wrongToken = false): Refusal => ({
+const rejection = (status: number, code: string, message: string, isInvalidToken = false): AuthRejection => ({
   kind: 'refused',
-  ...{ status, code, message, wrongToken },
+  ...{ status, code, message, isInvalidToken },
 })
 
 /** Returns the bearer token of an `Authorization` header, or null if there is none. */

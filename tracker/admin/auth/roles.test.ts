@@ -6,30 +6,30 @@ import { Code, ConnectError } from '@connectrpc/connect'
 import { Cluster, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
 import { type ControlledReplica, clusterRoutes } from '../control/cluster.ts'
-import { CALLS, hasRole, ROLES, type Role } from './roles.ts'
+import { METHOD_RULES, hasRole, ROLES, type Role } from './roles.ts'
 import { startControlServer } from '../control/server.ts'
 import { digestOf, type StoredToken, Tokens } from './tokens.ts'
 import { RUNNING_STUBS } from '../control/world.case.ts'
 
 test('every method of the service has a required role', () => {
-  assert.deepEqual(Object.keys(CALLS).sort(), Cluster.methods.map((method) => method.localName).sort())
+  assert.deepEqual(Object.keys(METHOD_RULES).sort(), Cluster.methods.map((method) => method.localName).sort())
 })
 
 /** A replica that is not a cluster member, so that authorized calls have no effect. */
 const REPLICA: ControlledReplica = {
   status: async () => ({ name: 'r0', state: State.SERVING }),
-  born: () => null,
-  awaits: () => 'not bootstrapped',
+  memberOperations: () => null,
+  pendingReason: () => 'not bootstrapped',
   drain: async () => 'drained',
   stop: () => {},
   ...RUNNING_STUBS,
 }
 
 async function world(t: TestContext) {
-  const kept = new Map<string, StoredToken>()
+  const stored = new Map<string, StoredToken>()
   const tokens = new Tokens(() => 1_000_000)
   tokens.setRoot(['made-from-the-network-key'])
-  tokens.setKept((digest) => kept.get(Buffer.from(digest).toString('hex')) ?? null)
+  tokens.setStoredLookup((digest) => stored.get(Buffer.from(digest).toString('hex')) ?? null)
   const server = await startControlServer({
     ...{ controlHost: '127.0.0.1', controlPort: 0, tokens, routes: clusterRoutes(REPLICA) },
     audit: () => {},
@@ -37,23 +37,23 @@ async function world(t: TestContext) {
   })
   t.after(() => server.stop())
   const add = (name: string, role: Role, expirySeconds = 0): ClusterClient => {
-    kept.set(Buffer.from(digestOf(`token-of-${name}`)).toString('hex'), { name, role, expirySeconds })
+    stored.set(Buffer.from(digestOf(`token-of-${name}`)).toString('hex'), { name, role, expirySeconds })
     return clusterClient(`http://127.0.0.1:${server.port}`, [`token-of-${name}`])
   }
   const root = clusterClient(`http://127.0.0.1:${server.port}`, ['made-from-the-network-key'])
-  return { add, kept, root }
+  return { add, kept: stored, root }
 }
 
 /**
  * Makes a call with an empty request. Returns the PermissionDenied message, or '' if the call was authorized.
  */
-async function outcome(client: ClusterClient, call: keyof typeof CALLS): Promise<string> {
+async function outcome(client: ClusterClient, call: keyof typeof METHOD_RULES): Promise<string> {
   const make = client[call] as (request: unknown) => unknown
   const { methodKind } = Cluster.method[call]
   try {
-    const made = make(methodKind === 'client_streaming' ? (async function* () {})() : {})
-    if (methodKind === 'server_streaming') for await (const _ of made as AsyncIterable<unknown>) break
-    else await made
+    const created = make(methodKind === 'client_streaming' ? (async function* () {})() : {})
+    if (methodKind === 'server_streaming') for await (const _ of created as AsyncIterable<unknown>) break
+    else await created
     return ''
   } catch (error) {
     assert.ok(error instanceof ConnectError)
@@ -64,24 +64,24 @@ async function outcome(client: ClusterClient, call: keyof typeof CALLS): Promise
 test('a role permits its own and lower calls, and a denial names the required role', async (t) => {
   const { add, root } = await world(t)
   const clients = ROLES.map((role) => [role, add(`a-${role}`, role)] as const)
-  for (const [call, { role: needed }] of Object.entries(CALLS)) {
-    const { name } = Cluster.method[call as keyof typeof CALLS]
+  for (const [call, { role: required }] of Object.entries(METHOD_RULES)) {
+    const { name } = Cluster.method[call as keyof typeof METHOD_RULES]
     for (const [role, client] of clients)
       assert.equal(
-        await outcome(client, call as keyof typeof CALLS),
-        hasRole(role, needed)
+        await outcome(client, call as keyof typeof METHOD_RULES),
+        hasRole(role, required)
           ? ''
-          : `${name} requires the ${needed} role, but token "a-${role}" has the ${role} role`,
+          : `${name} requires the ${required} role, but token "a-${role}" has the ${role} role`,
       )
-    assert.equal(await outcome(root, call as keyof typeof CALLS), '')
+    assert.equal(await outcome(root, call as keyof typeof METHOD_RULES), '')
   }
 })
 
 test('revoking a token closes its streams, and revoked or expired tokens are rejected', async (t) => {
-  const { add, kept } = await world(t)
+  const { add, kept: stored } = await world(t)
   const ada = add('ada', 'reader')
   const watched = (async () => {
-    for await (const _ of ada.watch({})) kept.clear()
+    for await (const _ of ada.watch({})) stored.clear()
   })()
   await assert.rejects(watched)
   await assert.rejects(ada.status({}), /revoked/)

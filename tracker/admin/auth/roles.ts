@@ -26,7 +26,7 @@ const unaudited = (role: Role): Rule => ({ role, audited: false })
 const auditedRule = (role: Role): Rule => ({ role, audited: true })
 
 /** Rules by the method's JavaScript name. */
-export const CALLS: { readonly [K in keyof (typeof Cluster)['method']]: Rule } = {
+export const METHOD_RULES: { readonly [K in keyof (typeof Cluster)['method']]: Rule } = {
   status: unaudited('reader'),
   watch: unaudited('reader'),
   events: unaudited('reader'),
@@ -66,18 +66,18 @@ export const CALLS: { readonly [K in keyof (typeof Cluster)['method']]: Rule } =
   revokeToken: auditedRule('admin'),
 }
 
-export const hasRole = (role: Role, needed: Role): boolean => ROLES.indexOf(role) >= ROLES.indexOf(needed)
+export const hasRole = (role: Role, required: Role): boolean => ROLES.indexOf(role) >= ROLES.indexOf(required)
 
 /** Returns a PermissionDenied error that names the required role, or null if the caller may make the call. */
-export function refusalOf({ name, role }: Caller, method: DescMethod): ConnectError | null {
-  const needed = ruleOf(method)?.role
-  if (needed !== undefined && hasRole(role, needed)) return null
+export function permissionErrorOf({ name, role }: Caller, method: DescMethod): ConnectError | null {
+  const required = ruleOf(method)?.role
+  if (required !== undefined && hasRole(role, required)) return null
   return new ConnectError(
-    `${method.name} requires the ${needed ?? 'admin'} role, but token "${name}" has the ${role} role`,
+    `${method.name} requires the ${required ?? 'admin'} role, but token "${name}" has the ${role} role`,
     Code.PermissionDenied,
   )
 }
 
 /** Returns the method's rule, or undefined if it is not in the table. */
 export const ruleOf = ({ localName }: DescMethod): Rule | undefined =>
-  (CALLS as Readonly<Record<string, Rule | undefined>>)[localName]
+  (METHOD_RULES as Readonly<Record<string, Rule | undefined>>)[localName]

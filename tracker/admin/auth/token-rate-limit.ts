@@ -11,53 +11,53 @@ const REFILL_MS = 6000
 /** Maximum wait for an address. */
 const MAX_WAIT_MS = 3_600_000
 /** Beyond the limit, the response is delayed by this fraction of the wait, up to the maximum. */
-const HOLD_SHARE = 1 / 60
-const MAX_HOLD_MS = 5000
+const DELAY_FRACTION = 1 / 60
+const MAX_DELAY_MS = 5000
 /** Maximum number of tracked addresses. The least recently seen is evicted first. */
 const MAX_ADDRESSES = 256
 /** How long an address is reported in warnings after its last invalid token. */
 const WARN_MS = 60_000
 
 /** Bucket state. `room` is the number of attempts left, and is negative beyond the limit. */
-type Bucket = { room: number; count: number; atMs: number }
+type Bucket = { remaining: number; count: number; atMs: number }
 
 /**
  * `seconds` is the Retry-After time, or 0 if the attempt is within the limit. `holdMs` is the delay for this
  * response.
  */
-export type Wait = { readonly seconds: number; readonly holdMs: number }
+export type Penalty = { readonly retryAfterSeconds: number; readonly delayMs: number }
 
-export class WrongTokens {
+export class InvalidTokenLimiter {
   private readonly now: () => number
-  private readonly what: string
+  private readonly serviceName: string
   private readonly buckets = new Map<string, Bucket>()
 
   /** `what` names the protected service in warnings. */
-  constructor(now: () => number, what = 'the control API') {
+  constructor(now: () => number, serviceName = 'the control API') {
     this.now = now
-    this.what = what
+    this.serviceName = serviceName
   }
 
   /** Records an invalid token from this address and returns the resulting wait. */
-  another(address: string): Wait {
+  recordFailure(address: string): Penalty {
     const network = networkOf(address)
     const now = this.now()
-    const before = this.buckets.get(network) ?? { room: INVALID_TOKEN_BURST, count: 0, atMs: now }
-    const grown = Math.min(INVALID_TOKEN_BURST, before.room + (now - before.atMs) / REFILL_MS)
-    const room = Math.max(grown - 1, -MAX_WAIT_MS / REFILL_MS)
+    const before = this.buckets.get(network) ?? { remaining: INVALID_TOKEN_BURST, count: 0, atMs: now }
+    const refilled = Math.min(INVALID_TOKEN_BURST, before.remaining + (now - before.atMs) / REFILL_MS)
+    const remaining = Math.max(refilled - 1, -MAX_WAIT_MS / REFILL_MS)
     this.buckets.delete(network)
-    this.buckets.set(network, { room, count: before.count + 1, atMs: now })
+    this.buckets.set(network, { remaining, count: before.count + 1, atMs: now })
     for (const first of this.buckets.keys()) if (this.buckets.size > MAX_ADDRESSES) this.buckets.delete(first)
-    if (room >= 0) return { seconds: 0, holdMs: 0 }
-    const waitMs = -room * REFILL_MS
-    return { seconds: Math.ceil(waitMs / 1000), holdMs: Math.min(waitMs * HOLD_SHARE, MAX_HOLD_MS) }
+    if (remaining >= 0) return { retryAfterSeconds: 0, delayMs: 0 }
+    const waitMs = -remaining * REFILL_MS
+    return { retryAfterSeconds: Math.ceil(waitMs / 1000), delayMs: Math.min(waitMs * DELAY_FRACTION, MAX_DELAY_MS) }
   }
 
   /** Returns a warning for each address that is currently over the limit. */
   warnings(): string[] {
     const since = this.now() - WARN_MS
     return [...this.buckets]
-      .filter(([, w]) => w.room < 0 && w.atMs >= since)
-      .map(([network, w]) => `${network} sent ${w.count} invalid tokens to ${this.what}`)
+      .filter(([, w]) => w.remaining < 0 && w.atMs >= since)
+      .map(([network, w]) => `${network} sent ${w.count} invalid tokens to ${this.serviceName}`)
   }
 }

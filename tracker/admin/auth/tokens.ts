@@ -17,13 +17,13 @@ export type StoredToken = {
 export type PresentedToken = { readonly caller: Caller; readonly digest: Uint8Array }
 
 /** Reserved name of the tokens derived from the network key. */
-export const ROOT = 'root'
+export const ROOT_TOKEN_NAME = 'root'
 
 /** Returns a token's SHA-256 hash. */
 export const digestOf = (token: string): Uint8Array => createHash('sha256').update(token).digest()
 
 /** True if `digest` is in `digests`. Compares against all of them in constant time. */
-export const isAmong = (digest: Uint8Array, digests: readonly Uint8Array[]): boolean =>
+export const includesDigest = (digest: Uint8Array, digests: readonly Uint8Array[]): boolean =>
   digests.filter((each) => timingSafeEqual(each, digest)).length > 0
 
 export class Tokens {
@@ -42,25 +42,25 @@ export class Tokens {
   }
 
   /** Sets the lookup for issued tokens, which is available once the replica has joined a cluster. */
-  setKept(find: (digest: Uint8Array) => StoredToken | null): void {
+  setStoredLookup(find: (digest: Uint8Array) => StoredToken | null): void {
     this.stored = find
   }
 
   /** Authenticates a token. Returns null if it is not valid. */
-  shown(token: string): PresentedToken | null {
+  authenticate(token: string): PresentedToken | null {
     const digest = digestOf(token)
-    const caller = this.callerOf(digest)
+    const caller = this.findCaller(digest)
     return caller === null ? null : { caller, digest }
   }
 
   /** True if a previously presented token is still valid with the same role. */
-  counts({ caller, digest }: PresentedToken): boolean {
-    return this.callerOf(digest)?.role === caller.role
+  isStillValid({ caller, digest }: PresentedToken): boolean {
+    return this.findCaller(digest)?.role === caller.role
   }
 
-  private callerOf(digest: Uint8Array): Caller | null {
+  private findCaller(digest: Uint8Array): Caller | null {
     const stored = this.stored(digest)
-    if (isAmong(digest, this.root)) return { name: ROOT, role: 'admin' }
+    if (includesDigest(digest, this.root)) return { name: ROOT_TOKEN_NAME, role: 'admin' }
     if (stored === null || (stored.expirySeconds !== 0 && stored.expirySeconds * 1000 <= this.nowMs()))
       return null
     return { name: stored.name, role: stored.role }

@@ -10,7 +10,7 @@ import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 import { isStream, Service } from '../../frontend/rpc/service.ts'
-import { ROOT, world } from './world.case.ts'
+import { ROOT, startFixture } from './world.case.ts'
 
 const post = (port: number, method: string, body: object, token = ROOT): Promise<Response> =>
   fetch(`http://127.0.0.1:${port}/skep.cluster.v1.Cluster/${method}`, {
@@ -20,7 +20,7 @@ const post = (port: number, method: string, body: object, token = ROOT): Promise
   })
 
 test('the control API accepts deprecated methods and JSON names, with the same permissions', async (t) => {
-  const { port, root } = await world(t)
+  const { port, root } = await startFixture(t)
   const name = 'é "peersMost": 1'
   assert.equal((await post(port, 'AddTicket', { name, peersMost: 3 })).status, 200)
   assert.equal((await root.getPasskey({ name })).passkey?.maxPeers, 3)
@@ -74,7 +74,7 @@ test('the tracker API accepts deprecated JSON names in unary and streaming calls
 })
 
 test('the client falls back to deprecated methods if the replica lacks the current ones', async (t) => {
-  const { port } = await world(t)
+  const { port } = await startFixture(t)
   const older = createServer((incoming, response) => {
     const { url: path = '', method, headers } = incoming
     if (path.includes('Passkey')) response.writeHead(404).end()
@@ -93,7 +93,7 @@ test('the client falls back to deprecated methods if the replica lacks the curre
 })
 
 test('skep ctl accepts the deprecated command and settings, and warns', async (t) => {
-  const { port, store } = await world(t)
+  const { port, store } = await startFixture(t)
   let errors = ''
   const io = { environment: { SKEP_TOKEN: ROOT }, out() {}, err: (text: string) => void (errors += text) }
   for (const args of [['tickets'], ['settings', 'set', 'tickets=optional', 'allow-private=on']])

@@ -10,7 +10,7 @@ import {
   type HandlerContext,
   type Interceptor,
 } from '@connectrpc/connect'
-import { type Caller, refusalOf, ruleOf } from '../auth/roles.ts'
+import { type Caller, permissionErrorOf, ruleOf } from '../auth/roles.ts'
 
 /** An audit record: a requested change and its outcome. */
 export type AuditRecord = {
@@ -40,28 +40,28 @@ type AuditSink = (audited: AuditRecord) => void
  * Returns an authorization check that runs before a request's body is read. It throws if the caller lacks
  * permission, and audits the denial.
  */
-export const authorizing =
-  (note: AuditSink) =>
+export const createAuthorizer =
+  (audit: AuditSink) =>
   ({ method, values }: HandlerContext): void => {
     const { caller, address } = values.get(CALLER_KEY)
-    const refused = refusalOf(caller, method)
-    if (refused === null) return
+    const denial = permissionErrorOf(caller, method)
+    if (denial === null) return
     const reflected = { who: caller.name, role: caller.role, from: address, what: method.name }
-    if (ruleOf(method)?.audited !== false) note({ ...reflected, outcome: codeOf(refused) })
-    throw refused
+    if (ruleOf(method)?.audited !== false) audit({ ...reflected, outcome: codeOf(denial) })
+    throw denial
   }
 
 /** Returns an interceptor that records each audited call when it completes. */
-export const auditing =
-  (note: AuditSink): Interceptor =>
+export const createAuditInterceptor =
+  (audit: AuditSink): Interceptor =>
   (next) =>
   async (request) => {
     if (ruleOf(request.method)?.audited !== true) return await next(request)
     const { caller, address } = request.contextValues.get(CALLER_KEY)
     const fields = request.stream ? '' : fieldsOf(request.method.input, request.message)
-    const what = `${request.method.name}${fields}`.slice(0, MAX_SUMMARY_LENGTH)
+    const summary = `${request.method.name}${fields}`.slice(0, MAX_SUMMARY_LENGTH)
     const record = (outcome: string): void =>
-      note({ who: caller.name, role: caller.role, from: address, what, outcome })
+      audit({ who: caller.name, role: caller.role, from: address, what: summary, outcome })
     try {
       const response = await next(request)
       record('done')
@@ -83,14 +83,14 @@ function fieldsOf(schema: DescMessage, message: Message): string {
     .filter((field) => reflected.isSet(field))
     .map((field) => {
       const value = reflected.get(field)
-      const word = (one: unknown): string =>
+      const formatValue = (one: unknown): string =>
         field.enum === undefined
           ? textOf(one)
           : (field.enum.value[one as number]?.localName.toLowerCase() ?? String(one))
-      if (field.fieldKind !== 'list') return ` ${field.name}=${word(value)}`
+      if (field.fieldKind !== 'list') return ` ${field.name}=${formatValue(value)}`
       const all = [...(value as Iterable<unknown>)]
       const more = all.length > MAX_LOGGED_ELEMENTS ? ` and ${all.length - MAX_LOGGED_ELEMENTS} more` : ''
-      return ` ${field.name}=${all.slice(0, MAX_LOGGED_ELEMENTS).map(word).join(',')}${more}`
+      return ` ${field.name}=${all.slice(0, MAX_LOGGED_ELEMENTS).map(formatValue).join(',')}${more}`
     })
     .join('')
 }

@@ -20,11 +20,11 @@ import { createRestore, type Restore } from './restore.ts'
 export type ChangeResult =
   | { readonly kind: 'done' }
   /** The request was rejected, and retrying it unchanged will not help. */
-  | { readonly kind: 'invalid' | 'conflict' | 'full' | 'missing'; readonly why: string }
+  | { readonly kind: 'invalid' | 'conflict' | 'full' | 'missing'; readonly reason: string }
   /** Nothing changed. A later retry may succeed. */
-  | { readonly kind: 'refused'; readonly why: string }
+  | { readonly kind: 'refused'; readonly reason: string }
   /** The change may or may not have been applied. */
-  | { readonly kind: 'unknown'; readonly why: string }
+  | { readonly kind: 'unknown'; readonly reason: string }
 
 export type ChangeFailure = Exclude<ChangeResult, { kind: 'done' }>
 
@@ -59,7 +59,7 @@ export type Changes = {
  * the entry is applied to it. `leaderHint` returns a message that names the replica to contact instead, or ''
  * if this one is the leader.
  */
-export function changesOf(
+export function createChanges(
   store: Store,
   propose: Propose,
   leaderHint: () => Promise<string> = async () => '',
@@ -70,57 +70,57 @@ export function changesOf(
   }
   let last: Promise<unknown> = Promise.resolve()
   /** Serializes changes, so that a change's preconditions still hold when it is applied. */
-  const inTurn = <T>(change: () => Promise<T>): Promise<T> => {
-    const mine = last.then(change)
-    last = mine.catch(() => {})
-    return mine
+  const serialize = <T>(change: () => Promise<T>): Promise<T> => {
+    const result = last.then(change)
+    last = result.catch(() => {})
+    return result
   }
   return {
-    credentials: new Credentials({ store, inTurn, commit }),
+    credentials: new Credentials({ store, serialize, commit }),
     restore: createRestore(store, propose, leaderHint),
     swarms: () => ({ torrents: store.torrentCount, peers: store.peerCount }),
     settings: () => store.settings,
     changeSettings: (change) =>
-      inTurn(async () => {
+      serialize(async () => {
         const problem = validateSettings({ ...store.settings, ...change })
-        if (problem !== null) return { kind: 'invalid', why: problem }
+        if (problem !== null) return { kind: 'invalid', reason: problem }
         if (Object.keys(change).length === 0) return { kind: 'done' }
-        const known = settingsAt(store.clusterVersion, change)
+        const supported = settingsAt(store.clusterVersion, change)
         const unsupported = Object.keys(change).find(
-          (key) => known[key as keyof Settings] !== change[key as keyof Settings],
+          (key) => supported[key as keyof Settings] !== change[key as keyof Settings],
         )
         if (unsupported !== undefined)
-          return { kind: 'refused', why: `${unsupported}: ${clusterVersionTooLow(store.clusterVersion)}` }
+          return { kind: 'refused', reason: `${unsupported}: ${clusterVersionTooLow(store.clusterVersion)}` }
         return await commit(settingsEntry(change))
       }),
     access: (list) => stateOf(store, list),
     infoHashes: (list) =>
       list === DENIED_NETWORKS
         ? deniedNetworks(store)
-        : consistent(store, () => accessEntries(store, list)).sort((a, b) => Buffer.compare(a, b)),
+        : readConsistently(store, () => accessEntries(store, list)).sort((a, b) => Buffer.compare(a, b)),
     changeAccess: (list, operation, expectedRevision, hashes) =>
-      inTurn(async () => {
+      serialize(async () => {
         const before = stateOf(store, list)
         if (expectedRevision !== null && expectedRevision !== before.revision)
           return {
             kind: 'conflict',
-            why: `the list is at revision ${before.revision}, not the expected revision ${expectedRevision}`,
+            reason: `the list is at revision ${before.revision}, not the expected revision ${expectedRevision}`,
           }
         if (list === DENIED_NETWORKS) {
-          if (store.clusterVersion < DENIED_NETWORKS_MIN_VERSION) return { kind: 'refused', why: clusterVersionTooLow(store.clusterVersion) }
-          const more = operation === 'replace' ? 0 : before.entries
-          if (more + hashes.length / 20 > MAX_DENIED_NETWORKS && operation !== 'remove')
-            return { kind: 'full', why: `at most ${MAX_DENIED_NETWORKS} networks can be denied` }
+          if (store.clusterVersion < DENIED_NETWORKS_MIN_VERSION) return { kind: 'refused', reason: clusterVersionTooLow(store.clusterVersion) }
+          const existing = operation === 'replace' ? 0 : before.entries
+          if (existing + hashes.length / 20 > MAX_DENIED_NETWORKS && operation !== 'remove')
+            return { kind: 'full', reason: `at most ${MAX_DENIED_NETWORKS} networks can be denied` }
           return await commit(networksEntry(operation, before.revision + 1, hashes))
         }
         const limit = store.buffers.limits.access
         const others = accessState(store, list === ALLOW ? DENY : ALLOW).entries
         const adding = operation === 'replace' || operation === 'add' ? hashes.length / 20 : 0
-        const kept = operation === 'replace' || operation === 'off' ? others : others + before.entries
-        if (adding > 0 && kept + adding > limit)
+        const remaining = operation === 'replace' || operation === 'off' ? others : others + before.entries
+        if (adding > 0 && remaining + adding > limit)
           return {
             kind: 'full',
-            why: `the allow list and deny list can hold ${limit} info_hashes in total, but this change needs ${kept + adding}`,
+            reason: `the allow list and deny list can hold ${limit} info_hashes in total, but this change needs ${remaining + adding}`,
           }
         return await commit(accessEntry(list, operation, before.revision + 1, hashes))
       }),
@@ -135,11 +135,11 @@ function resultOf(outcome: 'committed' | 'refused' | 'unknown', leaderHint: stri
   if (outcome === 'refused')
     return {
       kind: 'refused',
-      why: leaderHint || 'this replica cannot store changes because its disk is full; free some space and try again',
+      reason: leaderHint || 'this replica cannot store changes because its disk is full; free some space and try again',
     }
   return {
     kind: 'unknown',
-    why: 'the change was not committed in time and may still be applied; check its result before you retry',
+    reason: 'the change was not committed in time and may still be applied; check its result before you retry',
   }
 }
 
@@ -147,7 +147,7 @@ function resultOf(outcome: 'committed' | 'refused' | 'unknown', leaderHint: stri
  * Reads the access table under its seqlock: retries until the sequence number is even and unchanged across
  * the read.
  */
-function consistent<T>(store: Store, read: () => T): T {
+function readConsistently<T>(store: Store, read: () => T): T {
   for (;;) {
     const before = Atomics.load(store.control, C_ACCESS)
     if ((before & 1) === 1) continue

@@ -23,9 +23,9 @@ import { bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
-import { changesOf, type Propose } from './changes.ts'
+import { createChanges, type Propose } from './changes.ts'
 import { clusterRoutes } from './cluster.ts'
-import { hostAllowed } from '../auth/guard.ts'
+import { isHostAllowed } from '../auth/guard.ts'
 import { startControlServer } from './server.ts'
 import { Tokens } from '../auth/tokens.ts'
 import { RUNNING_STUBS } from './world.case.ts'
@@ -37,7 +37,7 @@ const HASH = Buffer.alloc(20, 7)
  * Starts a control API whose proposals are applied directly to a table. Set `outcome` to simulate a failed
  * proposal.
  */
-async function world(t: TestContext) {
+async function startFixture(t: TestContext) {
   const limits = { ...limitsFor(16 * 1024 * 1024, false), access: 10 }
   const store = new Store(allocate(limits, true))
   const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
@@ -52,43 +52,43 @@ async function world(t: TestContext) {
     }),
   )
   const seen = { stops: [] as boolean[], outcome: 'committed' as Awaited<ReturnType<Propose>> }
-  const changes = changesOf(store, async (entry) => {
+  const changes = createChanges(store, async (entry) => {
     if (seen.outcome === 'committed') log.apply(entry)
     return seen.outcome
   })
-  const told = {
-    born: true,
+  const recorded = {
+    memberOperations: true,
     requests: [] as unknown[],
-    faults: [] as unknown[],
+    injectedFaults: [] as unknown[],
     reply: { ok: true, sentence: 'r1 is now a voter' },
   }
   const event = { at: '2026-01-31T12:00:00.000Z', term: 3, member: 7, name: 'r1', called: 2, detail: '' }
   const members = {
     async members(request: unknown) {
-      told.requests.push(request)
-      return { again: false, final: false, ...told.reply }
+      recorded.requests.push(request)
+      return { again: false, final: false, ...recorded.reply }
     },
     events: async (since: number) =>
       [1, 2]
         .filter((number) => number > since)
         .map((number) => ({ ...event, number, kind: 'leader' as const })),
-    async fault(...fault: unknown[]) {
-      told.faults.push(fault)
+    async fault(...injected: unknown[]) {
+      recorded.injectedFaults.push(injected)
       return true
     },
-    async injectLocalFault(fault: unknown) {
-      told.faults.push(fault)
+    async injectLocalFault(injected: unknown) {
+      recorded.injectedFaults.push(injected)
       return true
     },
     status: async () => ({ members: [{ id: 7, name: 'r1', self: false }] }) as never,
   }
-  const save = async () => ({ totalBytes: 6, pieces: piecesOf('abc', 'def') })
-  const top = () => ({ networks: [], torrents: [], named: [] })
-  const member = { top, members, changes, snapshot: async () => 42, save }
+  const streamBackup = async () => ({ totalBytes: 6, chunks: chunksOf('abc', 'def') })
+  const top = () => ({ networks: [], torrents: [], findByName: [] })
+  const member = { top, members, changes, snapshot: async () => 42, streamBackup }
   const routes = clusterRoutes({
     status: async () => ({ name: 'r0', state: State.SERVING, raft: { term: 3n } }),
-    born: () => (told.born ? member : null),
-    awaits: () => (told.born ? '' : 'no response from r1'),
+    memberOperations: () => (recorded.memberOperations ? member : null),
+    pendingReason: () => (recorded.memberOperations ? '' : 'no response from r1'),
     drain: async (forMs, undo) => `${forMs} ${undo}`,
     stop: (purge) => seen.stops.push(purge),
     ...RUNNING_STUBS,
@@ -105,10 +105,10 @@ async function world(t: TestContext) {
     live,
   })
   t.after(() => server.stop())
-  return { ...seen, seen, told, tokens, changes, port: server.port, url: `http://127.0.0.1:${server.port}` }
+  return { ...seen, seen, told: recorded, tokens, changes, port: server.port, url: `http://127.0.0.1:${server.port}` }
 }
 
-async function* piecesOf(...texts: string[]) {
+async function* chunksOf(...texts: string[]) {
   for (const text of texts) yield Buffer.from(text)
 }
 
@@ -158,7 +158,7 @@ function post(port: number, headers: Record<string, string>, path = '/skep.clust
 }
 
 test('every path except /health requires a valid token', async (t) => {
-  const { port, url } = await world(t)
+  const { port, url } = await startFixture(t)
   assert.equal((await post(port, {})).status, 401)
   assert.equal((await post(port, { authorization: `Basic ${TOKEN}` })).status, 401)
   assert.equal((await post(port, { authorization: `Bearer ${TOKEN}x` })).status, 401)
@@ -170,7 +170,7 @@ test('every path except /health requires a valid token', async (t) => {
 })
 
 test('a foreign Host or Origin header is rejected even with a valid token', async (t) => {
-  const { port } = await world(t)
+  const { port } = await startFixture(t)
   const authorization = `Bearer ${TOKEN}`
   assert.equal((await post(port, { authorization, host: `evil.example:${port}` })).status, 403)
   assert.equal((await post(port, { host: 'evil.example' }, '/health')).status, 403)
@@ -188,7 +188,7 @@ test('only IP addresses, localhost and configured names are allowed as Host', ()
     'r0',
     'R0.skep.default.svc:8169',
   ])
-    assert.ok(hostAllowed(host, ['r0']), host)
+    assert.ok(isHostAllowed(host, ['r0']), host)
   for (const host of [
     undefined,
     '',
@@ -200,11 +200,11 @@ test('only IP addresses, localhost and configured names are allowed as Host', ()
     'a b',
     'r0:x',
   ])
-    assert.ok(!hostAllowed(host, ['r0']), String(host))
+    assert.ok(!isHostAllowed(host, ['r0']), String(host))
 })
 
 test('one port serves Connect, gRPC-Web and gRPC', async (t) => {
-  const { url } = await world(t)
+  const { url } = await startFixture(t)
   const interceptors = [bearer(TOKEN)]
   for (const transport of [
     createConnectTransport({ baseUrl: url, httpVersion: '1.1', interceptors }),
@@ -218,7 +218,7 @@ test('one port serves Connect, gRPC-Web and gRPC', async (t) => {
 })
 
 test('ChangeSettings changes only the given fields and enforces their limits', async (t) => {
-  const { url } = await world(t)
+  const { url } = await startFixture(t)
   const ctl = client(url)
   await ctl.changeSettings({ intervalSeconds: 900, allowPrivateIps: AllowPrivateIps.OFF })
   const { settings } = await ctl.getSettings({})
@@ -247,7 +247,7 @@ test('ChangeSettings changes only the given fields and enforces their limits', a
 })
 
 test('access lists support replace, add, remove and off, with revision and capacity checks', async (t) => {
-  const { url } = await world(t)
+  const { url } = await startFixture(t)
   const ctl = client(url)
   const list = AccessList.DENY
   const other = Buffer.alloc(20, 1)
@@ -291,7 +291,7 @@ test('concurrent changes are serialized', async () => {
   const store = new Store(allocate(limits, true))
   const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
   let inFlight = 0
-  const changes = changesOf(store, async (entry) => {
+  const changes = createChanges(store, async (entry) => {
     assert.equal(++inFlight, 1, 'changes must not overlap')
     await new Promise(setImmediate)
     log.apply(entry)
@@ -304,7 +304,7 @@ test('concurrent changes are serialized', async () => {
 })
 
 test('a rejected change and a change with an unknown outcome have different error codes', async (t) => {
-  const { seen, url } = await world(t)
+  const { seen, url } = await startFixture(t)
   const ctl = client(url)
   seen.outcome = 'refused'
   await assert.rejects(ctl.changeSettings({ numwantMax: 100 }), failsWith(Code.Unavailable, /try again/))
@@ -316,7 +316,7 @@ test('a rejected change and a change with an unknown outcome have different erro
 })
 
 test('Watch streams until the client disconnects, and Snapshot and Stop reach the replica', async (t) => {
-  const { seen, url } = await world(t)
+  const { seen, url } = await startFixture(t)
   const ctl = client(url)
   let messages = 0
   for await (const { status } of ctl.watch({ periodMs: 100 })) {
@@ -335,7 +335,7 @@ test('Watch streams until the client disconnects, and Snapshot and Stop reach th
 })
 
 test('malformed HTTP closes the connection without affecting the server', async (t) => {
-  const { port, url } = await world(t)
+  const { port, url } = await startFixture(t)
   for (const bytes of [
     '\0\0\0',
     'PRI nonsense\r\n\r\n',
@@ -353,7 +353,7 @@ test('malformed HTTP closes the connection without affecting the server', async 
 })
 
 test('an oversized request body is rejected', async (t) => {
-  const { url } = await world(t)
+  const { url } = await startFixture(t)
   const infoHashes = [Buffer.alloc(9 * 1024 * 1024)]
   const large = client(url).changeAccess({
     list: AccessList.DENY,
@@ -364,21 +364,21 @@ test('an oversized request body is rejected', async (t) => {
 })
 
 test('membership requests and their errors are passed through unchanged', async (t) => {
-  const { url, told } = await world(t)
+  const { url, told: recorded } = await startFixture(t)
   const cluster = client(url)
   assert.equal((await cluster.promoteMembers({ members: ['r1', 'r2'] })).message, 'r1 is now a voter')
   await cluster.demoteMembers({ members: ['r1'] })
   await cluster.removeMember({ member: 'r1' })
   await cluster.transferLeadership({})
-  assert.deepEqual(told.requests, [
+  assert.deepEqual(recorded.requests, [
     { kind: 'promote', who: ['r1', 'r2'] },
     { kind: 'demote', who: ['r1'] },
     { kind: 'remove', who: 'r1' },
     { kind: 'transfer', to: '' },
   ])
-  told.reply = { ok: false, sentence: 'the leader is r1', again: true } as never
+  recorded.reply = { ok: false, sentence: 'the leader is r1', again: true } as never
   await assert.rejects(cluster.transferLeadership({ member: 'r0' }), failsWith(Code.Unavailable, /the leader is r1/))
-  told.reply = { ok: false, sentence: 'two voters' }
+  recorded.reply = { ok: false, sentence: 'two voters' }
   await assert.rejects(cluster.removeMember({ member: 'r1' }), failsWith(Code.FailedPrecondition, /two/))
   await assert.rejects(cluster.removeMember({}), failsWith(Code.InvalidArgument, /name or ID is required/))
   const numbers: bigint[] = []
@@ -390,11 +390,11 @@ test('membership requests and their errors are passed through unchanged', async 
 })
 
 test('InjectFault validates the member and the parameters, and a zero duration clears the fault', async (t) => {
-  const { url, told } = await world(t)
+  const { url, told: recorded } = await startFixture(t)
   const cluster = client(url)
   await cluster.injectFault({ member: 'r1', cut: Cut.BOTH, durationMs: 1000 })
   await cluster.injectFault({ member: '7', durationMs: 0 })
-  const [[first, cut], second] = told.faults as [[number, { cut: string }], unknown]
+  const [[first, cut], second] = recorded.injectedFaults as [[number, { cut: string }], unknown]
   assert.deepEqual([first, cut.cut, second], [7, 'both', [7, null]])
   for (const [request, expected] of [
     [{ member: 'r9', cut: Cut.BOTH, durationMs: 1000 }, /no other member named r9/],
@@ -405,8 +405,8 @@ test('InjectFault validates the member and the parameters, and a zero duration c
 })
 
 test('before bootstrap a replica serves status, drain and stop, and rejects cluster calls', async (t) => {
-  const { url, told, seen } = await world(t)
-  told.born = false
+  const { url, told: recorded, seen } = await startFixture(t)
+  recorded.memberOperations = false
   const cluster = client(url)
   assert.equal((await cluster.status({})).name, 'r0')
   assert.equal((await cluster.drain({ forMs: 5 })).message, '5 false')
@@ -421,14 +421,14 @@ test('before bootstrap a replica serves status, drain and stop, and rejects clus
     await assert.rejects(call, failsWith(Code.Unavailable, /not a cluster member yet.*no response from r1/))
   await cluster.stop({})
   assert.deepEqual(seen.stops, [false])
-  told.born = true
-  const pieces = await Array.fromAsync(cluster.saveSnapshot({}))
-  assert.equal(Buffer.concat(pieces.map(({ chunk: piece }) => piece)).toString(), 'abcdef')
-  assert.ok(pieces.every(({ totalBytes }) => totalBytes === 6n))
+  recorded.memberOperations = true
+  const chunks = await Array.fromAsync(cluster.saveSnapshot({}))
+  assert.equal(Buffer.concat(chunks.map(({ chunk: chunk }) => chunk)).toString(), 'abcdef')
+  assert.ok(chunks.every(({ totalBytes }) => totalBytes === 6n))
 })
 
 test('during key rotation the server accepts both tokens and the client finds a valid one', async (t) => {
-  const { url, tokens } = await world(t)
+  const { url, tokens } = await startFixture(t)
   const fresh = controlToken('f'.repeat(32))
   const both = clusterClient(url, [fresh, TOKEN])
   assert.equal((await both.status({})).name, 'r0')

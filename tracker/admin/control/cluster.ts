@@ -6,12 +6,12 @@ import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError, type ConnectRouter } from '@connectrpc/connect'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { AccessList, AccessOperation, Cluster, type StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { Setup } from '../../config/overrides.ts'
+import type { LiveConfig } from '../../config/overrides.ts'
 import { ALLOW, DENY, type AccessOperation as Operation } from '../../swarm/table/access.ts'
 import { type AnyList, DENIED_NETWORKS } from '../../swarm/table/networks.ts'
 import type { Changes } from './changes.ts'
-import { credentialCalls } from './credential-handlers.ts'
-import { type MemberCalls, memberCalls } from './membership-handlers.ts'
+import { credentialHandlers } from './credential-handlers.ts'
+import { type MemberCalls, membershipHandlers } from './membership-handlers.ts'
 import { settingsChange, settingsMessage } from './settings.ts'
 import { type Top, topMessage } from './top.ts'
 import { assertChanged } from './errors.ts'
@@ -27,16 +27,16 @@ export type MemberOperations = {
   /** Takes a snapshot. Resolves with its index once it is on disk. */
   snapshot(): Promise<number>
   /** Streams a backup of the current state in the portable file format. */
-  save(): Promise<{ readonly totalBytes: number; readonly pieces: AsyncIterable<Uint8Array> }>
+  streamBackup(): Promise<{ readonly totalBytes: number; readonly chunks: AsyncIterable<Uint8Array> }>
 }
 
 /** Operations available on any replica. */
 export type ControlledReplica = {
   status(): Promise<StatusMessage>
   /** Returns the member operations, or null if the replica is not a running member. */
-  born(): MemberOperations | null
+  memberOperations(): MemberOperations | null
   /** Describes what the replica is waiting for while it is not a member. */
-  awaits(): string
+  pendingReason(): string
   /**
    * Transfers leadership and fails readiness, then keeps serving for `forMs` or until `signal` aborts.
    * Resolves with a message about the result.
@@ -51,13 +51,13 @@ export type ControlledReplica = {
   stopped(): boolean
   /** Starts a stopped replica and returns immediately. */
   start(): void
-  readonly setup: Pick<Setup, 'shown' | 'change'>
+  readonly setup: Pick<LiveConfig, 'listOptions' | 'change'>
 }
 
 /** A lifecycle request to the replica's process. */
 export type LifecycleRequest =
-  | { readonly what: 'stop'; readonly purge: boolean; readonly keepControl: boolean }
-  | { readonly what: 'start' }
+  | { readonly kind: 'stop'; readonly purge: boolean; readonly keepControl: boolean }
+  | { readonly kind: 'start' }
 
 const WATCH_DEFAULT_MS = 1000
 const MIN_WATCH_MS = 100
@@ -76,12 +76,12 @@ export const clusterRoutes =
   (replica: ControlledReplica) =>
   (router: ConnectRouter): void => {
     const requireMember = (): MemberOperations => {
-      const member = replica.born()
+      const member = replica.memberOperations()
       if (member !== null) return member
       throw new ConnectError(
         replica.stopped()
-          ? `this replica is stopped: ${replica.awaits()}`
-          : `this replica is not a cluster member yet and can only report its status: ${replica.awaits()}`,
+          ? `this replica is stopped: ${replica.pendingReason()}`
+          : `this replica is not a cluster member yet and can only report its status: ${replica.pendingReason()}`,
         Code.Unavailable,
       )
     }
@@ -122,13 +122,13 @@ export const clusterRoutes =
         return changes.access(number)
       },
       top: () => topMessage(requireMember().top()),
-      ...memberCalls(() => requireMember().members),
-      ...credentialCalls(() => requireMember().changes.credentials),
+      ...membershipHandlers(() => requireMember().members),
+      ...credentialHandlers(() => requireMember().changes.credentials),
       snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().snapshot()) }),
       async *saveSnapshot() {
-        const { totalBytes, pieces } = await requireMember().save()
-        for await (const piece of pieces)
-          yield { chunk: piece as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
+        const { totalBytes, chunks } = await requireMember().streamBackup()
+        for await (const chunk of chunks)
+          yield { chunk: chunk as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
       },
       async restoreSwarms(requests) {
         const { changes } = requireMember()
@@ -159,7 +159,7 @@ export const clusterRoutes =
         if (replica.stopped()) replica.start()
         return {}
       },
-      getConfiguration: () => ({ options: replica.setup.shown() }),
+      getConfiguration: () => ({ options: replica.setup.listOptions() }),
       changeConfiguration({ changes }) {
         if (!replica.stopped())
           throw new ConnectError(
@@ -168,7 +168,7 @@ export const clusterRoutes =
           )
         const problem = replica.setup.change(changes)
         if (problem !== '') throw new ConnectError(problem, Code.InvalidArgument)
-        return { options: replica.setup.shown() }
+        return { options: replica.setup.listOptions() }
       },
     })
   }

@@ -11,11 +11,11 @@ import {
   type TokenSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Credential } from '../../swarm/credentials/credentials.ts'
-import { type Credentials, missing } from './credentials.ts'
+import { type Credentials, notFound } from './credentials.ts'
 import type { Role } from '../auth/roles.ts'
 import { assertChanged } from './errors.ts'
 
-type Calls = Pick<
+type Handlers = Pick<
   ServiceImpl<typeof Cluster>,
   | 'listPasskeys'
   | 'getPasskey'
@@ -31,13 +31,13 @@ type Calls = Pick<
 >
 
 export const TOKEN_ROLES: { readonly [R in Role]: TokenRole } = {
-  reader: TokenRole.READER,
+  validator: TokenRole.READER,
   operator: TokenRole.OPERATOR,
   admin: TokenRole.ADMIN,
 }
 
 /** Returns the handlers. `cluster` throws the client-facing error if the replica is not a member yet. */
-export function credentialCalls(cluster: () => Credentials): Calls {
+export function credentialHandlers(cluster: () => Credentials): Handlers {
   const revoke = async (kind: 'passkey' | 'key' | 'token', name: string): Promise<Record<string, never>> => {
     assertChanged(await cluster().revoke(kind, name))
     return {}
@@ -60,9 +60,9 @@ export function credentialCalls(cluster: () => Credentials): Calls {
       return { passkeys: found.map(passkeyMessage), nextPageToken }
     },
     getPasskey({ name }) {
-      const passkey = cluster().named('passkey', name)
-      if (passkey === null) throw new ConnectError(missing('passkey', name).why, Code.NotFound)
-      const text = cluster().textOf(passkey)
+      const passkey = cluster().findByName('passkey', name)
+      if (passkey === null) throw new ConnectError(notFound('passkey', name).reason, Code.NotFound)
+      const text = cluster().secretOf(passkey)
       if (text !== null) return { passkey: passkeyMessage(passkey), text }
       throw new ConnectError(
         'this cluster was restored from a backup and has no passkey signing key yet; create one with skep ctl passkeys rotate',
@@ -105,18 +105,18 @@ export function credentialCalls(cluster: () => Credentials): Calls {
   }
 }
 
-const common = ({ name, expirySeconds, madeSeconds }: Credential) => ({
+const commonFields = ({ name, expirySeconds, madeSeconds: createdSeconds }: Credential) => ({
   name,
   expiresAt: BigInt(expirySeconds),
-  createdAt: BigInt(madeSeconds),
+  createdAt: BigInt(createdSeconds),
 })
 
-const seen = ({ seenSecondsAgo }: Credential) =>
+const lastSeenField = ({ seenSecondsAgo }: Credential) =>
   seenSecondsAgo === null ? {} : { seenSecondsAgo: BigInt(seenSecondsAgo) }
 
 const passkeyMessage = (passkey: Credential): MessageInitShape<typeof PasskeySchema> => ({
-  ...common(passkey),
-  ...seen(passkey),
+  ...commonFields(passkey),
+  ...lastSeenField(passkey),
   infoHash: new Uint8Array(passkey.infoHash ?? []),
   maxPeers: passkey.maxPeers,
   peers: passkey.peers,
@@ -125,9 +125,9 @@ const passkeyMessage = (passkey: Credential): MessageInitShape<typeof PasskeySch
   announces: BigInt(passkey.announces),
 })
 
-const keyMessage = (key: Credential): MessageInitShape<typeof KeySchema> => ({ ...common(key), ...seen(key) })
+const keyMessage = (key: Credential): MessageInitShape<typeof KeySchema> => ({ ...commonFields(key), ...lastSeenField(key) })
 
 const tokenMessage = (token: Credential): MessageInitShape<typeof TokenSchema> => ({
-  ...common(token),
+  ...commonFields(token),
   role: TOKEN_ROLES[token.role ?? 'reader'],
 })

@@ -12,7 +12,7 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { readClientKey } from '@skep/wire/crypto/signing.ts'
 import { C_CREDENTIAL_KEYS } from '../../swarm/table/layout.ts'
-import { ROOT, world } from './world.case.ts'
+import { ROOT, startFixture } from './world.case.ts'
 
 const HASH = Buffer.alloc(20, 7)
 
@@ -24,7 +24,7 @@ const failsWith = (code: Code, message: RegExp) => (error: unknown) => {
 }
 
 test('passkeys can be added, fetched, rotated and revoked, and their names are unique', async (t) => {
-  const { root } = await world(t)
+  const { root } = await startFixture(t)
   const { text, passkey } = await root.addPasskey({
     name: 'ada',
     infoHash: HASH,
@@ -52,7 +52,7 @@ test('passkeys can be added, fetched, rotated and revoked, and their names are u
 })
 
 test('pagination returns each passkey once, even if the list changes between pages', async (t) => {
-  const { root } = await world(t)
+  const { root } = await startFixture(t)
   const names = Array.from({ length: 7 }, (_, i) => `t${i}`)
   for (const name of names) await root.addPasskey({ name })
   await root.addKey({ name: 'box' })
@@ -68,7 +68,7 @@ test('pagination returns each passkey once, even if the list changes between pag
 })
 
 test('names are compared after Unicode normalization', async (t) => {
-  const { root } = await world(t)
+  const { root } = await startFixture(t)
   await root.addPasskey({ name: 'Zo\u00eb' })
   await assert.rejects(root.addPasskey({ name: 'Zoe\u0308' }), failsWith(Code.Aborted, /already/))
   await root.revokePasskey({ name: 'Zoe\u0308' })
@@ -76,7 +76,7 @@ test('names are compared after Unicode normalization', async (t) => {
 })
 
 test('after a restore, passkeys can be fetched again once the signing key is rotated', async (t) => {
-  const { root, store } = await world(t)
+  const { root, store } = await startFixture(t)
   await root.addPasskey({ name: 'ada' })
   // Clear the signing keys, which a backup does not contain.
   store.control.fill(0, C_CREDENTIAL_KEYS, C_CREDENTIAL_KEYS + 24)
@@ -89,7 +89,7 @@ test('after a restore, passkeys can be fetched again once the signing key is rot
 })
 
 test('an expiry after the year 2106 is rejected', async (t) => {
-  const { root } = await world(t)
+  const { root } = await startFixture(t)
   const lifetimeSeconds = 36_500n * 86_400n
   await assert.rejects(
     root.addPasskey({ name: 'ada', lifetimeSeconds }),
@@ -98,7 +98,7 @@ test('an expiry after the year 2106 is rejected', async (t) => {
 })
 
 test('a token grants the permissions of its role until it is revoked', async (t) => {
-  const { client, root } = await world(t)
+  const { client, root } = await startFixture(t)
   const { text } = await root.addToken({ name: 'ada', role: TokenRole.OPERATOR })
   const ada = client(text)
   await ada.changeSettings({ passkeys: PasskeyMode.REQUIRED })
@@ -122,7 +122,7 @@ test('a token grants the permissions of its role until it is revoked', async (t)
 })
 
 test('a new client key is returned in the format that the agent reads', async (t) => {
-  const { root } = await world(t)
+  const { root } = await startFixture(t)
   const { text } = await root.addKey({ name: 'seed.box' })
   const key = readClientKey(text)
   assert.deepEqual([key?.name, key?.secret.length], ['seed.box', 32])
@@ -131,7 +131,7 @@ test('a new client key is returned in the format that the agent reads', async (t
 })
 
 test('credentials and the passkey setting are rejected while the cluster version is too low', async (t) => {
-  const { root } = await world(t, { level: 3 })
+  const { root } = await startFixture(t, { level: 3 })
   for (const call of [
     root.addPasskey({ name: 'ada' }),
     root.rotatePasskeyKey({}),
@@ -142,7 +142,7 @@ test('credentials and the passkey setting are rejected while the cluster version
 })
 
 test('per-passkey metrics require a token', async (t) => {
-  const { root, port } = await world(t)
+  const { root, port } = await startFixture(t)
   await root.addPasskey({ name: 'ada "the first"' })
   const fetchMetrics = (headers: Record<string, string>) =>
     fetch(`http://127.0.0.1:${port}/metrics/passkeys`, { headers })
@@ -152,7 +152,7 @@ test('per-passkey metrics require a token', async (t) => {
 })
 
 test('changes are audited with caller, address, request and outcome, but without secrets', async (t) => {
-  const { audits, client, root } = await world(t)
+  const { audits, client, root } = await startFixture(t)
   await root.getSettings({})
   const { text } = await root.addToken({ name: 'ada', role: TokenRole.OPERATOR })
   const ada = client(text)

@@ -26,19 +26,19 @@ import {
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { ChangeFailure, ChangeResult } from './changes.ts'
-import { digestOf, isAmong, ROOT, type StoredToken } from '../auth/tokens.ts'
+import { digestOf, includesDigest, ROOT_TOKEN_NAME, type StoredToken } from '../auth/tokens.ts'
 
 export type CredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
   /** 0 means that the credential never expires. */
   readonly lifetimeSeconds: number
 }
 
-export type Added = { readonly kind: 'done'; readonly credential: Credential; readonly text: string }
+export type AddedCredential = { readonly kind: 'done'; readonly credential: Credential; readonly text: string }
 
 /** The table, and the functions that serialize and commit changes. */
 type CredentialDependencies = {
   readonly store: Store
-  readonly inTurn: <T>(change: () => Promise<T>) => Promise<T>
+  readonly serialize: <T>(change: () => Promise<T>) => Promise<T>
   readonly commit: (entry: Uint8Array) => Promise<ChangeResult>
   /** Returns Unix time in milliseconds. */
   readonly nowMs?: () => number
@@ -76,7 +76,7 @@ export class Credentials {
   }
 
   /** Returns the credential with this name, or null if there is none. */
-  named(kind: CredentialKind, name: string): Credential | null {
+  findByName(kind: CredentialKind, name: string): Credential | null {
     return credentialNamed(this.dependencies.store, kind, normalizeName(name))
   }
 
@@ -92,7 +92,7 @@ export class Credentials {
    * Returns the secret text of a passkey or client key, or null if the cluster has no key to derive it from
    * yet.
    */
-  textOf(credential: Credential): string | null {
+  secretOf(credential: Credential): string | null {
     const { generation, passkeyKey, clientSecret } = credentialKeys(this.dependencies.store)
     if (credential.kind === 'passkey')
       return passkeyKey && encodePasskey({ ...credential, key: passkeyKey, generation })
@@ -101,42 +101,42 @@ export class Credentials {
     )
   }
 
-  add({ lifetimeSeconds, ...fields }: CredentialRequest): Promise<Added | ChangeFailure> {
-    const { inTurn, commit, nowMs = Date.now } = this.dependencies
+  add({ lifetimeSeconds, ...fields }: CredentialRequest): Promise<AddedCredential | ChangeFailure> {
+    const { serialize, commit, nowMs = Date.now } = this.dependencies
     const request = { ...fields, name: normalizeName(fields.name) }
-    return inTurn(async () => {
+    return serialize(async () => {
       const { kind, name } = request
       const versionError = this.versionError()
       if (versionError !== null) return versionError
       const token = kind === 'token' ? `${TOKEN_PREFIX}${randomBytes(TOKEN_BYTES).toString('base64url')}` : ''
-      const madeSeconds = Math.floor(nowMs() / 1000)
-      const expirySeconds = lifetimeSeconds === 0 ? 0 : madeSeconds + lifetimeSeconds
+      const createdSeconds = Math.floor(nowMs() / 1000)
+      const expirySeconds = lifetimeSeconds === 0 ? 0 : createdSeconds + lifetimeSeconds
       const candidate = { ...request, expirySeconds, ...(token !== '' && { tokenHash: digestOf(token) }) }
-      const problem = kind === 'token' && name === ROOT ? ROOT_NAME_RESERVED : validateCredential(candidate)
-      if (problem !== null) return { kind: 'invalid', why: problem }
-      if (this.named(kind, name) !== null) return nameTaken(kind, name)
+      const problem = kind === 'token' && name === ROOT_TOKEN_NAME ? ROOT_NAME_RESERVED : validateCredential(candidate)
+      if (problem !== null) return { kind: 'invalid', reason: problem }
+      if (this.findByName(kind, name) !== null) return nameTaken(kind, name)
       if (kind === 'token' && this.list(kind).length >= MAX_TOKENS)
-        return { kind: 'full', why: `the limit of ${MAX_TOKENS} tokens is reached; revoke unused tokens` }
+        return { kind: 'full', reason: `the limit of ${MAX_TOKENS} tokens is reached; revoke unused tokens` }
       const mark = randomBytes(4).readUInt32LE()
-      const result = await commit(addEntry({ ...candidate, madeSeconds, mark, spare: randomBytes(64) }))
+      const result = await commit(addEntry({ ...candidate, madeSeconds: createdSeconds, mark, spare: randomBytes(64) }))
       if (result.kind !== 'done') return result
-      const credential = this.named(kind, name)
+      const credential = this.findByName(kind, name)
       if (credential === null)
         return {
           kind: 'full',
-          why: `the limit of ${MAX_CREDENTIALS} credentials is reached; revoke unused credentials`,
+          reason: `the limit of ${MAX_CREDENTIALS} credentials is reached; revoke unused credentials`,
         }
       if (credential.mark !== mark) return nameTaken(kind, name)
       // Adding a credential generates the cluster's keys if there were none.
-      return { kind: 'done', credential, text: token === '' ? this.textOf(credential)! : token }
+      return { kind: 'done', credential, text: token === '' ? this.secretOf(credential)! : token }
     })
   }
 
   revoke(kind: CredentialKind, name: string): Promise<ChangeResult> {
-    const { inTurn, commit } = this.dependencies
-    return inTurn(async () =>
-      this.named(kind, name) === null
-        ? missing(kind, name)
+    const { serialize, commit } = this.dependencies
+    return serialize(async () =>
+      this.findByName(kind, name) === null
+        ? notFound(kind, name)
         : await commit(revokeEntry({ kind, name: normalizeName(name) })),
     )
   }
@@ -146,8 +146,8 @@ export class Credentials {
    * rotation.
    */
   rotate(): Promise<ChangeResult> {
-    const { inTurn, commit } = this.dependencies
-    return inTurn(async () => this.versionError() ?? (await commit(rotateEntry({ key: randomBytes(32) }))))
+    const { serialize, commit } = this.dependencies
+    return serialize(async () => this.versionError() ?? (await commit(rotateEntry({ key: randomBytes(32) }))))
   }
 
   /** Generation of the current passkey signing key. */
@@ -157,7 +157,7 @@ export class Credentials {
 
   private versionError(): ChangeFailure | null {
     const { clusterVersion } = this.dependencies.store
-    return clusterVersion >= CREDENTIALS_MIN_VERSION ? null : { kind: 'refused', why: clusterVersionTooLow(clusterVersion) }
+    return clusterVersion >= CREDENTIALS_MIN_VERSION ? null : { kind: 'refused', reason: clusterVersionTooLow(clusterVersion) }
   }
 }
 
@@ -165,23 +165,23 @@ export class Credentials {
 export const tokenLookup =
   (tokens: readonly Credential[]) =>
   (digest: Uint8Array): StoredToken | null => {
-    const found = tokens.filter(({ tokenHash }) => isAmong(digest, [tokenHash!]))[0]
+    const found = tokens.filter(({ tokenHash }) => includesDigest(digest, [tokenHash!]))[0]
     return found === undefined ? null : { ...found, role: found.role! }
   }
 
 /** Normalizes a name to Unicode NFC, so that composed and decomposed forms of é are equal. */
 const normalizeName = (name: string): string => name.normalize()
 
-const ROOT_NAME_RESERVED = `the name ${ROOT} is reserved for tokens derived from the network key; choose another name`
+const ROOT_NAME_RESERVED = `the name ${ROOT_TOKEN_NAME} is reserved for tokens derived from the network key; choose another name`
 
 const nameTaken = (kind: CredentialKind, name: string): ChangeFailure => ({
   kind: 'conflict',
-  why: `a ${kind} named ${name} already exists; revoke it first or choose another name`,
+  reason: `a ${kind} named ${name} already exists; revoke it first or choose another name`,
 })
 
-export const missing = (kind: CredentialKind, name: string): ChangeFailure => ({
+export const notFound = (kind: CredentialKind, name: string): ChangeFailure => ({
   kind: 'missing',
-  why: `there is no ${kind} named ${name}`,
+  reason: `there is no ${kind} named ${name}`,
 })
 
 /** Returns the error message for a feature that needs a higher cluster version. */

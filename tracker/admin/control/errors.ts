@@ -16,5 +16,5 @@ export function assertChanged<T extends { readonly kind: 'done' }>(
     refused: Code.Unavailable,
     unknown: Code.DeadlineExceeded,
   }[changed.kind]
-  throw new ConnectError(changed.why, code)
+  throw new ConnectError(changed.reason, code)
 }

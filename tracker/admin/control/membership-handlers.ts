@@ -11,7 +11,7 @@ import { monotonicMs } from '../../threads/state.ts'
 
 export type MemberCalls = Pick<ReplicaHandle, 'members' | 'events' | 'fault' | 'injectLocalFault' | 'status'>
 
-type Calls = Pick<
+type Handlers = Pick<
   ServiceImpl<typeof Cluster>,
   'promoteMembers' | 'demoteMembers' | 'removeMember' | 'transferLeadership' | 'events' | 'injectFault'
 >
@@ -22,12 +22,12 @@ const EVENT_POLL_MS = 200
 const MAX_FAULT_MS = 600_000
 const MAX_DELAY_MS = 60_000
 
-const NOT_ALLOWED = 'fault injection is disabled; start this replica with --allow-faults'
+const FAULTS_DISABLED_MESSAGE = 'fault injection is disabled; start this replica with --allow-faults'
 
 const CUTS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
 
 /** Returns the handlers. `replica` throws the client-facing error if the replica is not a member yet. */
-export function memberCalls(replica: () => MemberCalls): Calls {
+export function membershipHandlers(replica: () => MemberCalls): Handlers {
   const asked = async (request: Parameters<MemberCalls['members']>[0]): Promise<{ message: string }> => {
     const { ok, message, retryable } = await replica().members(request)
     if (ok) return { message }
@@ -50,7 +50,7 @@ export function memberCalls(replica: () => MemberCalls): Calls {
       } while (follow && !signal.aborted)
     },
     async injectFault({ member, cut, delayMs, loss, durationMs, own }) {
-      const fault = {
+      const linkFault = {
         ...(cut !== Cut.UNSPECIFIED && { cut: CUTS[cut] }),
         ...(delayMs > 0 && { delayMs }),
         ...(loss > 0 && { loss }),
@@ -69,18 +69,18 @@ export function memberCalls(replica: () => MemberCalls): Calls {
             Code.InvalidArgument,
           )
         const slow = { kind: 'slow disk', delayMs, forMs: durationMs } as const
-        const asked = own === OwnFault.PAUSE ? ({ kind: 'pause', forMs: durationMs } as const) : slow
-        if (!(await replica().injectLocalFault(asked))) throw new ConnectError(NOT_ALLOWED, Code.FailedPrecondition)
+        const request = own === OwnFault.PAUSE ? ({ kind: 'pause', forMs: durationMs } as const) : slow
+        if (!(await replica().injectLocalFault(request))) throw new ConnectError(FAULTS_DISABLED_MESSAGE, Code.FailedPrecondition)
         return {}
       }
-      if (durationMs > 0 && Object.keys(fault).length === 1)
+      if (durationMs > 0 && Object.keys(linkFault).length === 1)
         throw new ConnectError('a fault needs cut, delay_ms or loss', Code.InvalidArgument)
       const { members } = await replica().status()
       const other = members.find((m) => !m.self && [m.name, String(m.number), String(m.id)].includes(member))
       if (other === undefined)
         throw new ConnectError(`there is no other member named ${member}`, Code.InvalidArgument)
-      if (!(await replica().fault(other.id, durationMs === 0 ? null : fault)))
-        throw new ConnectError(NOT_ALLOWED, Code.FailedPrecondition)
+      if (!(await replica().fault(other.id, durationMs === 0 ? null : linkFault)))
+        throw new ConnectError(FAULTS_DISABLED_MESSAGE, Code.FailedPrecondition)
       return {}
     },
   }
@@ -95,6 +95,6 @@ function requireMembers(members: readonly string[]): readonly string[] {
 export async function redirectToLeader(replica: Pick<ReplicaHandle, 'status'>): Promise<string> {
   const { role, leader, members } = await replica.status()
   if (role === 'leader') return ''
-  const led = members.find((member) => member.id === leader)
-  return notLeaderMessage(led?.name ?? '', led?.controlAddress ?? '')
+  const leaderMember = members.find((member) => member.id === leader)
+  return notLeaderMessage(leaderMember?.name ?? '', leaderMember?.controlAddress ?? '')
 }

@@ -31,22 +31,22 @@ export type Restore = (requests: AsyncIterable<RestoreRequest>) => Promise<Chang
 export function createRestore(store: Store, propose: Propose, leaderHint: () => Promise<string>): Restore {
   let busy = false
   return async (requests) => {
-    if (busy) return { kind: 'refused', why: 'another restore is in progress on this replica; wait for it to finish' }
+    if (busy) return { kind: 'refused', reason: 'another restore is in progress on this replica; wait for it to finish' }
     busy = true
     try {
-      return await new Restoring(store, propose, leaderHint).run(requests)
+      return await new RestoreOperation(store, propose, leaderHint).run(requests)
     } finally {
       busy = false
     }
   }
 }
 
-class Restoring {
+class RestoreOperation {
   private readonly store: Store
   private readonly propose: Propose
   private readonly leaderHint: () => Promise<string>
   private readonly id: readonly [number, number]
-  private readonly reader = new RestoreChunkValidator()
+  private readonly validator = new RestoreChunkValidator()
 
   constructor(store: Store, propose: Propose, leaderHint: () => Promise<string>) {
     this.store = store
@@ -61,66 +61,66 @@ class Restoring {
     let number = 0
     for await (const { replaceClusterId, chunk, chunkCount } of requests) {
       if (replace === null) {
-        const no = await this.refusal(replaceClusterId)
-        if (no !== null) return no
+        const rejection = await this.checkPreconditions(replaceClusterId)
+        if (rejection !== null) return rejection
         replace = replaceClusterId
       }
       if (chunkCount !== undefined) {
         if (chunkCount === number) return await this.activate(number, replace === '')
         return {
           kind: 'invalid',
-          why: `expected ${chunkCount} chunks but received ${number}; nothing was replaced`,
+          reason: `expected ${chunkCount} chunks but received ${number}; nothing was replaced`,
         }
       }
       const words = new Int32Array(Uint8Array.from(chunk.subarray(0, chunk.length & ~3)).buffer)
-      const problem = chunk.length % 4 === 0 ? this.reader.validate(words) : 'its length is not a multiple of 4 bytes'
+      const problem = chunk.length % 4 === 0 ? this.validator.validate(words) : 'its length is not a multiple of 4 bytes'
       if (problem !== null)
-        return { kind: 'invalid', why: `chunk ${number}: ${problem}; nothing was replaced` }
+        return { kind: 'invalid', reason: `chunk ${number}: ${problem}; nothing was replaced` }
       const outcome = await this.proposeWithRetry(restoreChunkEntry(this.id, number, words), () => false)
-      if (outcome !== '') return { kind: 'refused', why: `nothing was replaced: ${outcome}` }
+      if (outcome !== '') return { kind: 'refused', reason: `nothing was replaced: ${outcome}` }
       number++
     }
-    return { kind: 'invalid', why: 'the upload ended before the last chunk; nothing was replaced' }
+    return { kind: 'invalid', reason: 'the upload ended before the last chunk; nothing was replaced' }
   }
 
   /** Returns why the restore cannot start, or null if it can. */
-  private async refusal(replace: string): Promise<ChangeResult | null> {
+  private async checkPreconditions(replace: string): Promise<ChangeResult | null> {
     const { store } = this
     const leader = await this.leaderHint()
-    if (leader !== '') return { kind: 'refused', why: leader }
+    if (leader !== '') return { kind: 'refused', reason: leader }
     if (store.clusterVersion < RESTORE_MIN_VERSION)
       return {
         kind: 'refused',
-        why:
+        reason:
           `a restore requires cluster version ${RESTORE_MIN_VERSION}, but the cluster is at version ${store.clusterVersion}; it is raised ` +
           'automatically some time after all replicas are upgraded (see skep ctl status)',
       }
     if (replace !== '' && replace !== clusterIdOf(store))
       return {
         kind: 'invalid',
-        why: `${replace} is not the ID of this cluster (see skep ctl status); nothing was replaced`,
+        reason: `${replace} is not the ID of this cluster (see skep ctl status); nothing was replaced`,
       }
     if (replace === '' && store.torrentCount > 0)
       return {
         kind: 'conflict',
-        why: 'the restore would replace existing torrents; confirm it with the cluster ID from skep ctl status',
+        reason: 'the restore would replace existing torrents; confirm it with the cluster ID from skep ctl status',
       }
     return null
   }
 
-  private async activate(sheets: number, onlyEmpty: boolean): Promise<ChangeResult> {
+  private async activate(chunkCount: number, onlyEmpty: boolean): Promise<ChangeResult> {
     const { store, id } = this
     const done = (): boolean => store.control[C_RESTORED] === id[0] && store.control[C_RESTORED + 1] === id[1]
-    const outcome = await this.proposeWithRetry(replaceEntry(id, sheets, onlyEmpty), done)
+    const outcome = await this.proposeWithRetry(replaceEntry(id, chunkCount, onlyEmpty), done)
     if (done()) return { kind: 'done' }
     if (outcome !== '')
       return {
         kind: 'unknown',
-        why: `${outcome}; the restore may still take effect, so check the result with --dry-run`,
+        reason: `${outcome}; the restore may still take effect, so check the result with --dry-run`,
       }
     return {
       kind: 'conflict',
-      why: onlyEmpty
+      reason: onlyEmpty
         ? 'torrents were added during the restore; nothing was replaced'
         : 'the cluster stalled for too long and discarded the uploaded chunks; nothing was replaced, so try again',
     }

@@ -16,7 +16,7 @@ import { INVALID_TOKEN_BURST } from '../auth/token-rate-limit.ts'
 
 const TOKEN = 'a-token-of-the-owner'
 
-async function world(t: TestContext) {
+async function startFixture(t: TestContext) {
   const tokens = new Tokens()
   tokens.setRoot([TOKEN])
   const server = await startControlServer({
@@ -26,8 +26,8 @@ async function world(t: TestContext) {
     audit: () => {},
     routes: clusterRoutes({
       status: async () => ({ name: 'r0', state: State.SERVING }),
-      born: () => null,
-      awaits: () => '',
+      memberOperations: () => null,
+      pendingReason: () => '',
       drain: async () => '',
       stop: () => {},
       ...RUNNING_STUBS,
@@ -70,19 +70,19 @@ for (const [what, bytes] of [
   ['only the HTTP/2 preface', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'],
 ] as const)
   test(`200 connections with ${what} do not lock out an authenticated client`, async (t) => {
-    const { port, owner, server } = await world(t)
+    const { port, owner, server } = await startFixture(t)
     await openConnections(t, port, 200, bytes)
     assert.equal((await owner.status({}, { timeoutMs: 5000 })).name, 'r0')
     if (!bytes.endsWith('{')) assert.ok(server.counts.unauthenticatedEvicted >= 200 - 64)
   })
 
 test('a client is told when all authenticated slots are busy, and gets in once one is free', async (t) => {
-  const { port, owner } = await world(t)
+  const { port, owner } = await startFixture(t)
   const unfinished = `${requestHead}authorization: Bearer ${TOKEN}\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{`
-  const held = await openConnections(t, port, 64, unfinished)
+  const busySockets = await openConnections(t, port, 64, unfinished)
   // All authenticated slots are in use, so the request fails immediately instead of timing out.
   await assert.rejects(owner.status({}, { timeoutMs: 5000 }), /limit of 64 authenticated connections/)
-  held[0]!.destroy()
+  busySockets[0]!.destroy()
   for (;;)
     try {
       assert.equal((await owner.status({})).name, 'r0')
@@ -93,7 +93,7 @@ test('a client is told when all authenticated slots are busy, and gets in once o
 })
 
 function postStatus(port: number, token: string, body = '{}') {
-  return new Promise<{ status: number; text: string; again: string | undefined }>((resolve, reject) => {
+  return new Promise<{ status: number; text: string; retryAfter: string | undefined }>((resolve, reject) => {
     const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
     const path = '/skep.cluster.v1.Cluster/Status'
     const request = http1Request({ port, host: '127.0.0.1', path, method: 'POST', headers }, (response) => {
@@ -102,7 +102,7 @@ function postStatus(port: number, token: string, body = '{}') {
         text += part
       })
       response.on('end', () =>
-        resolve({ status: response.statusCode!, text, again: response.headers['retry-after'] }),
+        resolve({ status: response.statusCode!, text, retryAfter: response.headers['retry-after'] }),
       )
     })
     request.on('error', reject)
@@ -111,13 +111,13 @@ function postStatus(port: number, token: string, body = '{}') {
 }
 
 test('invalid tokens are counted and rate-limited, while a valid token from the same address works', async (t) => {
-  const { port, owner, server } = await world(t)
+  const { port, owner, server } = await startFixture(t)
   for (let i = 0; i < INVALID_TOKEN_BURST; i++)
     assert.equal((await postStatus(port, `wrong-${i}`)).status, 401)
-  const { status, text, again } = await postStatus(port, 'wrong-again')
+  const { status, text, retryAfter } = await postStatus(port, 'wrong-again')
   assert.equal(status, 429)
   assert.match(text, /too many invalid tokens from 127\.0\.0\.1/)
-  assert.ok(Number(again) >= 1)
+  assert.ok(Number(retryAfter) >= 1)
   assert.equal((await owner.status({})).name, 'r0')
   assert.equal((await postStatus(port, TOKEN)).status, 200)
   assert.equal(server.counts.wrongTokens, INVALID_TOKEN_BURST + 1)
@@ -126,14 +126,14 @@ test('invalid tokens are counted and rate-limited, while a valid token from the 
 })
 
 test('a large request with an invalid token gets a response, not a connection reset', async (t) => {
-  const { port } = await world(t)
+  const { port } = await startFixture(t)
   const { status, text } = await postStatus(port, 'wrong', `{"x":"${'y'.repeat(4 * 1024 * 1024)}"}`)
   assert.equal(status, 401)
   assert.match(text, /invalid token/)
 })
 
 test('an HTTP/2 session with an invalid token gets 401 and is closed', async (t) => {
-  const { port } = await world(t)
+  const { port } = await startFixture(t)
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const stream = session.request({ ':method': 'POST', ':path': '/x', authorization: 'Bearer wrong' })
   stream.end('{}')
@@ -144,7 +144,7 @@ test('an HTTP/2 session with an invalid token gets 401 and is closed', async (t)
 })
 
 test('open streams end when the key of their token is removed', async (t) => {
-  const { owner, tokens } = await world(t)
+  const { owner, tokens } = await startFixture(t)
   const watched = (async () => {
     for await (const { status } of owner.watch({ periodMs: 100 }))
       if (status?.name === 'r0') tokens.setRoot(['the-next-token-of-the-owner'])

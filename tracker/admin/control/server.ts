@@ -20,10 +20,10 @@ import { acceptDeprecatedNames } from '../../frontend/rpc/aliases.ts'
 import { HandshakeLimiter, KnownNetworks } from '../../replica/transport/handshake-limits.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { Sweeper } from '../../threads/sweeper.ts'
-import { authenticate, type Refusal } from '../auth/guard.ts'
-import { WrongTokens } from '../auth/token-rate-limit.ts'
+import { authenticate, type AuthRejection } from '../auth/guard.ts'
+import { InvalidTokenLimiter } from '../auth/token-rate-limit.ts'
 import type { PresentedToken, Tokens } from '../auth/tokens.ts'
-import { type AuditRecord, auditing, authorizing, CALLER_KEY, type CallerInfo } from './audit.ts'
+import { type AuditRecord, createAuditInterceptor, createAuthorizer, CALLER_KEY, type CallerInfo } from './audit.ts'
 
 /** Limits for unauthenticated connections: total, per network, and time until the headers are complete. */
 const UNAUTHENTICATED_LIMITS = { max: 64, maxPerNetwork: 32, timeoutMs: 10_000 }
@@ -32,12 +32,12 @@ const MAX_AUTHENTICATED = 64
 /** Maximum request size. A list of 131,072 info hashes takes 3 MiB. */
 const MAX_REQUEST_BYTES = 8 * 1024 * 1024
 /** Timeout for receiving a request body. For a streamed restore, it is an idle timeout instead. */
-const BODY_MS = 60_000
+const BODY_TIMEOUT_MS = 60_000
 const RESTORE_PATH = '/skep.cluster.v1.Cluster/RestoreSwarms'
 /** The second path is deprecated. */
 const PASSKEY_METRICS_PATHS = ['/metrics/passkeys', '/metrics/tickets']
 /** Idle timeout between requests, including the next request's headers. */
-const IDLE_MS = 60_000
+const IDLE_TIMEOUT_MS = 60_000
 const LOOPBACK = /^(::ffff:)?127\.|^::1$/
 /** Interval at which the tokens of open connections are revalidated. */
 const TOKEN_RECHECK_MS = 100
@@ -46,7 +46,7 @@ export type ControlServerOptions = {
   readonly controlHost: string
   readonly controlPort: number
   /** Consulted on every request, because tokens can be revoked and keys rotated at runtime. */
-  readonly tokens: Pick<Tokens, 'shown' | 'counts'>
+  readonly tokens: Pick<Tokens, 'authenticate' | 'isStillValid'>
   /** Called with each audit record. */
   readonly audit: (audited: AuditRecord) => void
   /** Allowed host names, in addition to the machine's own. */
@@ -101,7 +101,7 @@ type DirectResponse = {
   readonly body: object | string
   readonly headers?: Readonly<Record<string, string>>
   /** Delay before sending the response. */
-  readonly afterMs?: number
+  readonly delayMs?: number
 }
 
 /** State of one connection. */
@@ -109,7 +109,7 @@ type Connection = {
   readonly socket: Socket
   readonly address: string
   /** Valid tokens presented on this connection, by hash. Empty while it is unauthenticated. */
-  readonly shown: Map<string, PresentedToken>
+  readonly tokens: Map<string, PresentedToken>
   /** True if the connection uses TLS. */
   secure: boolean
   requests: number
@@ -130,31 +130,31 @@ export async function startControlServer(options: ControlServerOptions): Promise
   return {
     port: (server.address() as AddressInfo).port,
     counts: listener.counts,
-    warnings: () => listener.wrong.warnings(),
+    warnings: () => listener.invalidTokens.warnings(),
     stop: () => listener.stop(),
   }
 }
 
 class ControlListener {
   readonly counts = controlCounts()
-  readonly wrong = new WrongTokens(monotonicMs)
+  readonly invalidTokens = new InvalidTokenLimiter(monotonicMs)
   readonly server = createServer((socket) => this.onConnection(socket))
   private readonly options: ControlServerOptions
   private readonly names: readonly string[]
-  private readonly securing: TlsAcceptor | null
-  private readonly calls: ReturnType<typeof connectNodeAdapter>
+  private readonly tlsAcceptor: TlsAcceptor | null
+  private readonly handleRpc: ReturnType<typeof connectNodeAdapter>
   private readonly connections = new Map<object, Connection>()
   /** The authenticated caller of each request. */
   private readonly callers = new WeakMap<object, CallerInfo>()
   private readonly authenticated = new Set<Connection>()
-  private readonly known = new KnownNetworks(MAX_AUTHENTICATED)
+  private readonly knownNetworks = new KnownNetworks(MAX_AUTHENTICATED)
   private readonly unauthenticated = new HandshakeLimiter<Connection>(
     UNAUTHENTICATED_LIMITS,
-    ({ socket }, why) => {
-      this.counts[why === 'late' ? 'unauthenticatedTimedOut' : 'unauthenticatedEvicted']++
+    ({ socket }, reason) => {
+      this.counts[reason === 'late' ? 'unauthenticatedTimedOut' : 'unauthenticatedEvicted']++
       socket.destroy()
     },
-    (network) => this.known.has(network),
+    (network) => this.knownNetworks.has(network),
   )
   private readonly http1 = createHttp1((request, response) =>
     this.onRequest(this.connections.get(request.socket), request, response),
@@ -166,9 +166,9 @@ class ControlListener {
 
   constructor(options: ControlServerOptions) {
     this.options = options
-    this.securing = options.tls ? new TlsAcceptor(options.tls.certificate) : null
+    this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
     this.names = [hostname(), options.controlHost, ...(options.names ?? [])]
-    this.calls = connectNodeAdapter({
+    this.handleRpc = connectNodeAdapter({
       routes(router) {
         options.routes(router)
         acceptDeprecatedNames(router)
@@ -177,8 +177,8 @@ class ControlListener {
       grpcWeb: true,
       contextValues: (request) => createContextValues().set(CALLER_KEY, this.callers.get(request)!),
       // Authorize before the body is read.
-      requestGate: authorizing(options.audit),
-      interceptors: [auditing(options.audit)],
+      requestGate: createAuthorizer(options.audit),
+      interceptors: [createAuditInterceptor(options.audit)],
     })
   }
 
@@ -196,7 +196,7 @@ class ControlListener {
       socket,
       address,
       secure: false,
-      shown: new Map(),
+      tokens: new Map(),
       requests: 0,
       idle: undefined,
     }
@@ -212,17 +212,17 @@ class ControlListener {
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
       if (first === null) return socket.destroy()
-      if (this.securing === null || first[0] !== TLS_HANDSHAKE_BYTE) this.dispatch(connection, socket, first)
+      if (this.tlsAcceptor === null || first[0] !== TLS_HANDSHAKE_BYTE) this.dispatch(connection, socket, first)
       else
-        this.securing.accept(
+        this.tlsAcceptor.accept(
           socket,
           first,
-          (secured) => secured !== null && this.secured(connection, secured),
+          (tlsSocket) => tlsSocket !== null && this.onSecureConnection(connection, tlsSocket),
         )
     })
   }
 
-  private secured(connection: Connection, socket: Socket): void {
+  private onSecureConnection(connection: Connection, socket: Socket): void {
     connection.secure = true
     this.connections.set(socket, connection)
     socket.once('close', () => this.connections.delete(socket))
@@ -238,13 +238,13 @@ class ControlListener {
   private dispatch(connection: Connection, socket: Socket, first: Buffer): void {
     // Every HTTP/2 connection starts with "PRI * HTTP/2.0" (RFC 9113, section 3.4), and PRI is not an
     // HTTP/1.1 method.
-    const is2 = first.subarray(0, 3).toString('latin1') === 'PRI'
-    if (is2)
+    const isHttp2 = first.subarray(0, 3).toString('latin1') === 'PRI'
+    if (isHttp2)
       this.http2.once('session', (session) => {
         this.connections.set(session, connection)
         session.once('close', () => this.connections.delete(session))
       })
-    const http = is2 ? this.http2 : this.http1
+    const http = isHttp2 ? this.http2 : this.http1
     socket.unshift(first)
     http.emit('connection', socket)
   }
@@ -257,8 +257,8 @@ class ControlListener {
     }
     const direct = this.check(connection, request)
     if (direct !== null) {
-      if (direct.afterMs === undefined) this.respond(connection, request, response, direct)
-      else setTimeout(() => this.respond(connection, request, response, direct), direct.afterMs)
+      if (direct.delayMs === undefined) this.respond(connection, request, response, direct)
+      else setTimeout(() => this.respond(connection, request, response, direct), direct.delayMs)
       return
     }
     this.enforceTimeouts(connection, request, response)
@@ -268,7 +268,7 @@ class ControlListener {
       request.resume()
       // Ignore errors from a client that disconnects early.
       pipeline(this.options.passkeyMetrics?.() ?? [], response as ServerResponse, () => undefined)
-    } else this.calls(request as IncomingMessage, response as ServerResponse)
+    } else this.handleRpc(request as IncomingMessage, response as ServerResponse)
   }
 
   /** Checks a request. Returns the response to send directly, or null if the request may proceed. */
@@ -278,53 +278,53 @@ class ControlListener {
       return { status: 403, body: { code: 'permission_denied', message } }
     }
     const path = (request.url ?? '').replace(/\?.*$/, '')
-    const open = path === '/health' && request.method === 'GET'
+    const isPublic = path === '/health' && request.method === 'GET'
     const { authorization, origin } = request.headers
     const host = (request.headers[':authority'] as string | undefined) ?? request.headers.host
     const headers = { authorization, origin: origin as string | undefined, host }
-    const result = authenticate(headers, (token) => this.options.tokens.shown(token), this.names, open)
-    if (result.kind === 'refused') return this.refuse(connection, result)
+    const result = authenticate(headers, (token) => this.options.tokens.authenticate(token), this.names, isPublic)
+    if (result.kind === 'refused') return this.reject(connection, result)
     if (result.kind === 'open') {
       const { ok, reason } = this.options.live()
       return { status: ok ? 200 : 503, body: { status: ok ? 'ok' : reason } }
     }
-    if (this.markAuthenticated(connection, result.shown)) {
+    if (this.markAuthenticated(connection, result.token)) {
       const from = String(request.headers[RELAYED_HEADER] ?? '')
       const address = isIP(from) === 0 ? connection.address : `${from} via ${connection.address}`
-      this.callers.set(request, { caller: result.shown.caller, address })
+      this.callers.set(request, { caller: result.token.caller, address })
       return null
     }
     const message = `the limit of ${MAX_AUTHENTICATED} authenticated connections is reached; close unused connections`
     return { status: 503, body: { code: 'unavailable', message } }
   }
 
-  private refuse(connection: Connection, { status, code, message, wrongToken }: Refusal): DirectResponse {
-    if (!wrongToken) return { status, body: { code, message } }
+  private reject(connection: Connection, { status, code, message, isInvalidToken }: AuthRejection): DirectResponse {
+    if (!isInvalidToken) return { status, body: { code, message } }
     this.counts.wrongTokens++
-    const { seconds, holdMs } = this.wrong.another(connection.address)
-    if (seconds === 0) return { status, body: { code, message } }
+    const { retryAfterSeconds, delayMs } = this.invalidTokens.recordFailure(connection.address)
+    if (retryAfterSeconds === 0) return { status, body: { code, message } }
     this.counts.wrongTokensLimited++
-    const more = `too many invalid tokens from ${connection.address}; send a valid token or wait ${seconds} s`
+    const more = `too many invalid tokens from ${connection.address}; send a valid token or wait ${retryAfterSeconds} s`
     return {
       status: 429,
       body: { code: 'resource_exhausted', message: more },
-      headers: { 'retry-after': String(seconds) },
-      afterMs: holdMs,
+      headers: { 'retry-after': String(retryAfterSeconds) },
+      delayMs: delayMs,
     }
   }
 
   /**
    * Marks a connection as authenticated, evicting an idle one if necessary. Returns false if no slot is free.
    */
-  private markAuthenticated(connection: Connection, shown: PresentedToken): boolean {
-    this.known.add(connection.address)
-    if (connection.shown.size === 0 && this.authenticated.size >= MAX_AUTHENTICATED) {
+  private markAuthenticated(connection: Connection, token: PresentedToken): boolean {
+    this.knownNetworks.add(connection.address)
+    if (connection.tokens.size === 0 && this.authenticated.size >= MAX_AUTHENTICATED) {
       const idle = [...this.authenticated].find((each) => each.requests === 0)
       if (idle === undefined) return false
       this.authenticated.delete(idle)
       idle.socket.destroy()
     }
-    connection.shown.set(Buffer.from(shown.digest).toString('base64'), shown)
+    connection.tokens.set(Buffer.from(token.digest).toString('base64'), token)
     this.unauthenticated.remove(connection)
     this.tokenSweeper.wake()
     this.authenticated.add(connection)
@@ -337,12 +337,12 @@ class ControlListener {
     clearTimeout(connection.idle)
     connection.requests++
     const body =
-      request.url === RESTORE_PATH ? idleTimeout(socket) : setTimeout(() => socket.destroy(), BODY_MS)
+      request.url === RESTORE_PATH ? idleTimeout(socket) : setTimeout(() => socket.destroy(), BODY_TIMEOUT_MS)
     request.once('end', () => clearTimeout(body))
     request.once('close', () => clearTimeout(body))
     response.once('close', () => {
       clearTimeout(body)
-      if (--connection.requests === 0) connection.idle = setTimeout(() => socket.destroy(), IDLE_MS)
+      if (--connection.requests === 0) connection.idle = setTimeout(() => socket.destroy(), IDLE_TIMEOUT_MS)
       connection.idle?.unref()
     })
   }
@@ -366,10 +366,10 @@ class ControlListener {
       'content-length': Buffer.byteLength(body),
       ...direct.headers,
     }
-    const once = connection.shown.size === 0
+    const closeAfterResponse = connection.tokens.size === 0
     if (request.httpVersionMajor === 1) {
       const http1 = response as ServerResponse
-      http1.writeHead(status, once ? { ...headers, connection: 'close' } : headers)
+      http1.writeHead(status, closeAfterResponse ? { ...headers, connection: 'close' } : headers)
       http1.write(body)
       request.once('end', () => http1.end())
     } else {
@@ -377,7 +377,7 @@ class ControlListener {
       const { session } = http2.stream
       http2.writeHead(status, headers)
       http2.end(body)
-      if (once) http2.once('close', () => session?.close())
+      if (closeAfterResponse) http2.once('close', () => session?.close())
     }
     request.resume()
   }
@@ -388,10 +388,10 @@ class ControlListener {
    */
   private recheckTokens(): boolean {
     const { tokens } = this.options
-    for (const { shown, socket, requests } of this.authenticated)
-      for (const [digest, each] of shown)
-        if (!tokens.counts(each)) {
-          shown.delete(digest)
+    for (const { tokens: token, socket, requests } of this.authenticated)
+      for (const [digest, each] of token)
+        if (!tokens.isStillValid(each)) {
+          token.delete(digest)
           if (requests > 0) socket.destroy()
         }
     return this.authenticated.size > 0
@@ -404,5 +404,5 @@ function idleTimeout(socket: Socket): NodeJS.Timeout {
   return setInterval(() => {
     if (socket.bytesRead === seen) socket.destroy()
     seen = socket.bytesRead
-  }, BODY_MS)
+  }, BODY_TIMEOUT_MS)
 }

@@ -5,10 +5,10 @@ import { test } from 'node:test'
 import { formatNetwork, parseNetwork } from '@skep/wire/net/network.ts'
 import { AccessList, AccessOperation, Action } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { topTable } from '../../commands/ctl/top.ts'
-import { world } from './world.case.ts'
+import { startFixture } from './world.case.ts'
 
 test('Top reports the busiest clients by network', async (t) => {
-  const response = await (await world(t)).root.top({})
+  const response = await (await startFixture(t)).root.top({})
   const [{ name, perSecond, action }] = response.networks as [(typeof response.networks)[0]]
   assert.deepEqual([name, perSecond, action], ['192.0.2.0/24', 80, Action.RATE_LIMITED])
   assert.match(
@@ -18,7 +18,7 @@ test('Top reports the busiest clients by network', async (t) => {
 })
 
 test('denied networks are normalized, deduplicated and removable', async (t) => {
-  const { root } = await world(t)
+  const { root } = await startFixture(t)
   const bytes = (text: string) => new Uint8Array(parseNetwork(text)!)
   const list = AccessList.NETWORKS
   const [near, far] = [bytes('192.0.2.0/24'), bytes('2001:db8::/32')]

@@ -10,7 +10,7 @@ import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import type { AuditRecord } from './audit.ts'
-import { changesOf, type Propose } from './changes.ts'
+import { createChanges, type Propose } from './changes.ts'
 import { clusterRoutes, type StatusMessage } from './cluster.ts'
 import { passkeyMetrics } from './passkey-metrics.ts'
 import { startControlServer } from './server.ts'
@@ -20,33 +20,33 @@ import { Tokens } from '../auth/tokens.ts'
 export const RUNNING_STUBS = {
   stopped: () => false,
   start: () => {},
-  setup: { shown: () => [], change: () => '' },
+  setup: { listOptions: () => [], change: () => '' },
 }
 
 export const ROOT = 'made-from-the-network-key'
 
-type World = {
+type FixtureOptions = {
   readonly level?: number
   readonly status?: StatusMessage
   /** Whether the replica is the leader and accepts changes. Default true. */
-  readonly leads?: boolean
+  readonly isLeader?: boolean
 }
 
-export async function world(t: TestContext, { level = 4, status = {}, leads = true }: World = {}) {
+export async function startFixture(t: TestContext, { level = 4, status = {}, isLeader = true }: FixtureOptions = {}) {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
   const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
   const bootstrap = { clusterId: 'c'.repeat(32), hashSeed: 5, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
   log.apply(bootstrapEntry({ ...bootstrap, limits, settings: DEFAULT_SETTINGS, level }))
   const propose: Propose = async (entry) => {
-    if (leads) log.apply(entry)
-    return leads ? 'committed' : 'refused'
+    if (isLeader) log.apply(entry)
+    return isLeader ? 'committed' : 'refused'
   }
-  const changes = changesOf(store, propose, async () => (leads ? '' : 'the leader is r1'))
+  const changes = createChanges(store, propose, async () => (isLeader ? '' : 'the leader is r1'))
   const audits: AuditRecord[] = []
   const tokens = new Tokens()
   tokens.setRoot([ROOT])
-  tokens.setKept(changes.credentials.token)
+  tokens.setStoredLookup(changes.credentials.token)
   const talker = {
     kind: 4,
     bytes: Uint8Array.of(192, 0, 2, 0),
@@ -54,18 +54,18 @@ export async function world(t: TestContext, { level = 4, status = {}, leads = tr
     share: 0.5,
     fate: RATE_LIMITED,
   }
-  const top = () => ({ networks: [talker], torrents: [], named: [] })
+  const top = () => ({ networks: [talker], torrents: [], findByName: [] })
   const member = {
     top,
     changes,
     members: null as never,
     snapshot: async () => 1,
-    save: null as never,
+    streamBackup: null as never,
   }
   const replica = {
     status: async () => status,
-    born: () => member,
-    awaits: () => '',
+    memberOperations: () => member,
+    pendingReason: () => '',
     drain: async () => '',
     stop() {},
     ...RUNNING_STUBS,

@@ -22,7 +22,7 @@ import { dirname, join, resolve } from 'node:path'
 import { IO, NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
 
 /** The data directory cannot be used. The message gives the path, the cause and the remedy. */
-export class FolderError extends Error {
+export class DataDirError extends Error {
   readonly exitCode: number
   constructor(message: string, exitCode: number) {
     super(message)
@@ -48,10 +48,10 @@ const OWN_ENTRY =
  * Creates the data directory, restricts it and its contents to the owner, and tests that it is writable.
  * Returns the number of files and directories whose permissions were tightened. Throws FolderError.
  */
-export function prepareFolder(path: string): number {
+export function prepareDataDir(path: string): number {
   let at = path
   try {
-    makeFolder(path)
+    createDirectory(path)
     const names = readdirSync(path)
     const paths = names
       .filter((name) => OWN_ENTRY.test(name) && !/^r\d$/.test(name))
@@ -68,7 +68,7 @@ export function prepareFolder(path: string): number {
       if (found.isDirectory() && at !== path) paths.push(...readdirSync(at).map((name) => join(at, name)))
     }
     at = path
-    tryToWrite(path)
+    testWrite(path)
     return fixed
   } catch (error) {
     throw folderError(path, at, error)
@@ -88,7 +88,7 @@ function restrictToOwner(
   return true
 }
 
-function tryToWrite(folder: string): void {
+function testWrite(folder: string): void {
   const path = join(folder, `.trial-${process.pid}`)
   const file = openSync(path, 'w', FILE_MODE)
   try {
@@ -105,7 +105,7 @@ function tryToWrite(folder: string): void {
  * Creates the directory one level at a time. Node's recursive mkdir never returns on a file system that
  * rejects new directories with ENOENT, such as /proc.
  */
-function makeFolder(path: string): void {
+function createDirectory(path: string): void {
   try {
     mkdirSync(path, FOLDER_MODE)
   } catch (cause) {
@@ -113,7 +113,7 @@ function makeFolder(path: string): void {
     if (code === 'EEXIST') return
     const parent = dirname(resolve(path))
     if (code !== 'ENOENT' || existsSync(parent)) throw cause
-    makeFolder(parent)
+    createDirectory(parent)
     mkdirSync(path, FOLDER_MODE)
   }
 }
@@ -126,31 +126,31 @@ const FORBIDDEN = /EACCES|EPERM|Permission denied|Operation not permitted/i
 /**
  * Converts an error that occurred at `at`, inside the data directory `path`, into a FolderError with advice.
  */
-export function folderError(path: string, at: string, error: unknown): FolderError {
+export function folderError(path: string, at: string, error: unknown): DataDirError {
   let text = ''
   for (let e = error; e instanceof Error; e = e.cause) text += `${e.message}\n`
   const subject = `data directory ${path}`
   if (FULL.test(text))
-    return new FolderError(
-      `${subject}: the disk is full or a quota is exceeded (${freeText(path)}). No data is lost: free some space and start the replica again`,
+    return new DataDirError(
+      `${subject}: the disk is full or a quota is exceeded (${describeFreeSpace(path)}). No data is lost: free some space and start the replica again`,
       TEMPORARY,
     )
   if (OUT_OF_RESOURCES.test(text))
-    return new FolderError(`${subject}: the system is out of file descriptors or memory: ${text.trim()}`, TEMPORARY)
+    return new DataDirError(`${subject}: the system is out of file descriptors or memory: ${text.trim()}`, TEMPORARY)
   if (READ_ONLY.test(text))
-    return new FolderError(
+    return new DataDirError(
       `${subject} is on a read-only file system. Check the kernel log for disk errors and remount it read-write, or choose another directory with --data-dir`,
       NO_PERMISSION,
     )
   if (FORBIDDEN.test(text))
-    return new FolderError(
-      `${subject}: user ${process.getuid?.() ?? ''} may not access ${at}${ownerText(at)}. Change its owner (chown -R), run as its owner, or choose another directory with --data-dir`,
+    return new DataDirError(
+      `${subject}: user ${process.getuid?.() ?? ''} may not access ${at}${describeOwner(at)}. Change its owner (chown -R), run as its owner, or choose another directory with --data-dir`,
       NO_PERMISSION,
     )
-  return new FolderError(`${subject}: ${text.trim()}; choose another directory with --data-dir`, IO)
+  return new DataDirError(`${subject}: ${text.trim()}; choose another directory with --data-dir`, IO)
 }
 
-function freeText(path: string): string {
+function describeFreeSpace(path: string): string {
   try {
     const { bavail, bsize } = statfsSync(existsSync(path) ? path : dirname(resolve(path)))
     return `${Math.floor((bavail * bsize) / 1024)} KiB free`
@@ -159,7 +159,7 @@ function freeText(path: string): string {
   }
 }
 
-function ownerText(path: string): string {
+function describeOwner(path: string): string {
   try {
     const { uid, mode } = statSync(path)
     return `, which belongs to user ${uid} with mode ${(mode & 0o7777).toString(8)}`

@@ -10,16 +10,16 @@ export const MIN_KEY_BITS = 75
 const BITS_PER_LETTER = 2
 
 /** Returns the warning messages for a key file, if any. */
-export function keyWarnings({ path, keys, found: { mode, uid } }: KeyFile): string[] {
+export function keyWarnings({ path, keys, stats: { mode, uid } }: KeyFile): string[] {
   const warnings: string[] = []
-  const own = uid === process.getuid?.()
+  const isOwner = uid === process.getuid?.()
   // A mounted Secret is often readable by the process's group. Tolerate that if another user owns the file.
-  if (process.platform !== 'win32' && (mode & (own ? 0o077 : 0o007)) !== 0)
+  if (process.platform !== 'win32' && (mode & (isOwner ? 0o077 : 0o007)) !== 0)
     warnings.push(
       `network key ${path} is readable by other users (mode ${(mode & 0o777).toString(8)}), who could use it to access the cluster; run chmod 600 ${path}`,
     )
   keys.forEach((key, i) => {
-    if (guessBits(key) < MIN_KEY_BITS)
+    if (estimateEntropyBits(key) < MIN_KEY_BITS)
       warnings.push(
         `network key ${path}, line ${i + 1}: the key is easy to guess. Generate one with openssl rand -hex 32 (see docs/operations/cluster.md for key rotation)`,
       )
@@ -31,8 +31,8 @@ export function keyWarnings({ path, keys, found: { mode, uid } }: KeyFile): stri
  * Estimates an upper bound on a key's entropy in bits, from character frequencies, repetition, runs and
  * likeness to words.
  */
-export function guessBits(whole: string): number {
-  const key = repeatingUnit(whole)
+export function estimateEntropyBits(fullKey: string): number {
+  const key = repeatingUnit(fullKey)
   const counts = new Map<string, number>()
   for (const c of key) counts.set(c, (counts.get(c) ?? 0) + 1)
   let bits = 0

@@ -142,10 +142,10 @@ const createEmptyFile = (path: string): string => {
 test('creates a key once with mode 0600, reads it back, and rejects short or missing key files', async (t) => {
   const folder = folderOf(t)
   const first = await openNetworkKey(folder, null)
-  assert.ok(first.made)
+  assert.ok(first.created)
   assert.equal(statSync(first.path).mode & 0o777, 0o600)
   const second = await openNetworkKey(folder, null)
-  assert.deepEqual([second.made, second.keys], [false, first.keys])
+  assert.deepEqual([second.created, second.keys], [false, first.keys])
   const key = first.keys[0]!
   assert.ok(!readFileSync(first.path, 'utf8').includes(controlToken(key)))
   assert.notEqual(controlToken(key), controlToken(`${key}x`))

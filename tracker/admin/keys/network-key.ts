@@ -38,12 +38,12 @@ export type KeyFile = {
   /** The keys, with the active one first. Empty if the read was aborted. */
   readonly keys: readonly string[]
   /** The file's permissions and owner. */
-  readonly found: { readonly mode: number; readonly uid: number }
+  readonly stats: { readonly mode: number; readonly uid: number }
   /** A fingerprint that changes whenever the file is modified. */
   readonly stamp: string
 }
 
-export type NetworkKey = KeyFile & { readonly made: boolean }
+export type NetworkKey = KeyFile & { readonly created: boolean }
 
 /**
  * Reads the network key. If no file is configured and the default file is missing, generates a key (mode
@@ -56,7 +56,7 @@ export async function openNetworkKey(
   signal: AbortSignal = NEVER,
 ): Promise<NetworkKey> {
   const path = networkKeyPath(dataDir, file)
-  let made = false
+  let created = false
   if (file === null) {
     try {
       writeFileSync(path, `${randomBytes(32).toString('base64url')}\n`, {
@@ -64,12 +64,12 @@ export async function openNetworkKey(
         flag: 'wx',
         flush: true,
       })
-      made = true
+      created = true
     } catch (cause) {
       if ((cause as NodeJS.ErrnoException).code !== 'EEXIST') throw folderError(dataDir, path, cause)
     }
   }
-  return { ...(await readNetworkKeys(path, signal)), made }
+  return { ...(await readNetworkKeys(path, signal)), created }
 }
 
 const NEVER = new AbortController().signal
@@ -78,18 +78,18 @@ const NEVER = new AbortController().signal
 export async function readNetworkKeys(path: string, signal: AbortSignal = NEVER): Promise<KeyFile> {
   const read = await new SettledFile(path, MAX_KEY_FILE_BYTES).readNow(signal)
   if (read.kind === 'fault') throw new NetworkKeyError(`network key ${path}: ${read.error}`, read.isTransient)
-  if (read.kind !== 'text') return { path, keys: [], found: { mode: 0, uid: 0 }, stamp: '' }
-  return { path, keys: keysOfText(read.text, path), found: read.ownership, stamp: read.stamp }
+  if (read.kind !== 'text') return { path, keys: [], stats: { mode: 0, uid: 0 }, stamp: '' }
+  return { path, keys: parseKeys(read.text, path), stats: read.ownership, stamp: read.stamp }
 }
 
-function keysOfText(text: string, path: string): readonly string[] {
+function parseKeys(text: string, path: string): readonly string[] {
   const lines = text.split(/\r?\n/).map((line) => line.trim())
   const keys = [...new Set(lines.filter((line) => line !== ''))]
   for (const key of keys.length === 0 ? [''] : keys)
     if (key.length < MIN_NETWORK_KEY_LENGTH || key.length > MAX_NETWORK_KEY_LENGTH) {
-      const which = keys.length < 2 ? '' : ` in line ${lines.indexOf(key) + 1}`
+      const location = keys.length < 2 ? '' : ` in line ${lines.indexOf(key) + 1}`
       throw new NetworkKeyError(
-        `network key ${path} has ${key.length} characters${which}, but must have ${MIN_NETWORK_KEY_LENGTH} to ${MAX_NETWORK_KEY_LENGTH}. Generate one with: openssl rand -hex 32`,
+        `network key ${path} has ${key.length} characters${location}, but must have ${MIN_NETWORK_KEY_LENGTH} to ${MAX_NETWORK_KEY_LENGTH}. Generate one with: openssl rand -hex 32`,
       )
     }
   if (keys.length > MAX_KEYS)
@@ -109,7 +109,7 @@ const MAX_KEY_FILE_BYTES = 64 * 1024
 export class WatchedKeys extends WatchedFile<readonly string[]> {
   /** Starts from the keys read at startup. `everyMs` overrides the polling interval. */
   constructor({ path, keys, stamp }: Pick<KeyFile, 'path' | 'keys' | 'stamp'>, intervalMs?: number) {
-    const parse = (text: string): readonly string[] => keysOfText(text, path)
+    const parse = (text: string): readonly string[] => parseKeys(text, path)
     const [paths, stamps] = [[path], [stamp]]
     super({ label: 'network key', paths, maxBytes: MAX_KEY_FILE_BYTES, parse, value: keys, stamps, intervalMs })
   }

@@ -20,13 +20,13 @@ export const TOKEN_FILE = [
  * A token's source and a function that reads it. `givenToken` returns null if neither a file nor the variable
  * is set.
  */
-export type GivenToken = {
+export type TokenSource = {
   readonly source: string
   /** Rejects with a UsageError if the token is unreadable or malformed. */
   readonly read: () => Promise<string>
 }
 
-export function givenToken(path: string | undefined, environment: NodeJS.ProcessEnv): GivenToken | null {
+export function tokenSourceOf(path: string | undefined, environment: NodeJS.ProcessEnv): TokenSource | null {
   const variable = environment[TOKEN_VARIABLE] ?? ''
   if (path === undefined && variable === '') return null
   const source = path ?? `the variable ${TOKEN_VARIABLE}`

@@ -18,11 +18,11 @@ import {
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { toJson } from './common/format.ts'
 
-export const ACCESS_CALLS: readonly CtlSubcommand[] = [
+export const ACCESS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'access',
     summary: 'Show or change the torrent allow list, torrent deny list or network deny list.',
-    words: [
+    positionals: [
       ['<list>', 'allow, deny or networks'],
       ['<action>', 'list, add, remove, replace or off'],
       [
@@ -51,7 +51,7 @@ async function access(
   { client, json, options, print }: CtlContext,
   listName: string,
   action: string,
-  ...words: string[]
+  ...args: string[]
 ): Promise<undefined> {
   const list = LISTS[listName]
   if (list === undefined)
@@ -86,17 +86,17 @@ async function access(
     throw new UsageError(
       `access ${listName} ${action}: expected list, add, remove, replace or off${suggestion(action, ['list', ...Object.keys(OPERATIONS)])}`,
     )
-  const of = list === AccessList.NETWORKS ? NETWORK : INFO_HASH
+  const entryType = list === AccessList.NETWORKS ? NETWORK : INFO_HASH
   const hashes =
     action === 'replace'
-      ? hashesOfFile(words, of)
+      ? readEntryFile(args, entryType)
       : action === 'off'
-        ? none(words)
-        : hashesOfWords(action, words, of)
+        ? expectNoArgs(args)
+        : parseEntryArgs(action, args, entryType)
   const revision =
     options.revision === undefined
       ? {}
-      : { expectedRevision: wholeNumber('--revision', String(options.revision)) }
+      : { expectedRevision: parseWholeNumber('--revision', String(options.revision)) }
   const response = await client.changeAccess({ list, operation, infoHashes: split(hashes), ...revision })
   if (json) print(toJson('access', response))
   else
@@ -105,23 +105,23 @@ async function access(
     )
 }
 
-function hashesOfWords(action: string, words: readonly string[], of: ListEntryType): Uint8Array {
-  if (words.length === 0) throw new UsageError(`access ... ${action} needs ${of.noun}`)
-  const hex = words.map((word) => {
-    const hash = of.read(word)
+function parseEntryArgs(action: string, args: readonly string[], entryType: ListEntryType): Uint8Array {
+  if (args.length === 0) throw new UsageError(`access ... ${action} needs ${entryType.description}`)
+  const hex = args.map((arg) => {
+    const hash = entryType.parse(arg)
     if (hash === null)
       throw new UsageError(
-        of === NETWORK
-          ? `${word} is not ${of.noun}`
-          : `${word} is not an info_hash: expected 40 hex digits, 32 base32 digits or a magnet link`,
+        entryType === NETWORK
+          ? `${arg} is not ${entryType.description}`
+          : `${arg} is not an info_hash: expected 40 hex digits, 32 base32 digits or a magnet link`,
       )
     return hash
   })
   return infoHashes(hex).bytes
 }
 
-function hashesOfFile(words: readonly string[], of: ListEntryType): Uint8Array {
-  const [path, ...more] = words
+function readEntryFile(args: readonly string[], entryType: ListEntryType): Uint8Array {
+  const [path, ...more] = args
   if (path === undefined || more.length > 0)
     throw new UsageError('access ... replace needs one file, or - for standard input')
   let text: string
@@ -130,20 +130,20 @@ function hashesOfFile(words: readonly string[], of: ListEntryType): Uint8Array {
   } catch (cause) {
     throw new UsageError(`${path}: ${describeFileError(cause)}`, { cause })
   }
-  const read = readInfoHashes(text, of)
-  if (!read.ok) throw new UsageError(`${path}: ${read.faults.join('; ')}. Nothing was changed.`)
+  const read = readInfoHashes(text, entryType)
+  if (!read.ok) throw new UsageError(`${path}: ${read.errors.join('; ')}. Nothing was changed.`)
   return read.hashes.bytes
 }
 
-function none(words: readonly string[]): Uint8Array {
-  if (words.length > 0) throw new UsageError('access ... off takes no further arguments')
+function expectNoArgs(args: readonly string[]): Uint8Array {
+  if (args.length > 0) throw new UsageError('access ... off takes no further arguments')
   return new Uint8Array(0)
 }
 
 const split = (bytes: Uint8Array): Uint8Array<ArrayBuffer>[] =>
   Array.from({ length: bytes.length / 20 }, (_, i) => new Uint8Array(bytes.subarray(i * 20, i * 20 + 20)))
 
-function wholeNumber(what: string, text: string): number {
-  if (!/^\d{1,10}$/.test(text)) throw new UsageError(`${what} ${text}: expected a whole number`)
+function parseWholeNumber(flag: string, text: string): number {
+  if (!/^\d{1,10}$/.test(text)) throw new UsageError(`${flag} ${text}: expected a whole number`)
   return Number(text)
 }

@@ -92,8 +92,8 @@ test('parses host names and IP addresses with optional ports, and rejects malfor
     '[1:2]',
     't0,t1',
   ]
-  for (const wrong of ['t0:7000', 'udp://t0', 't0:0:1', 't0:99999:1', '', ...noHosts])
-    assert.throws(() => parseAnnounceEndpoint(wrong, PORTS), /invalid host/)
+  for (const invalid of ['t0:7000', 'udp://t0', 't0:0:1', 't0:99999:1', '', ...noHosts])
+    assert.throws(() => parseAnnounceEndpoint(invalid, PORTS), /invalid host/)
 })
 
 test('status lists the announce URL tiers with the ports actually in use', () => {

@@ -13,13 +13,13 @@ import type { Ports } from './common/endpoints.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
 import { type TrackerPort, trackerRecord } from '@skep/wire/tracker/tracker-records.ts'
-import { type CtlContext, type CtlSubcommand, KEYS } from './common/subcommand.ts'
+import { type CtlContext, type CtlSubcommand, CONNECTION_KEYS } from './common/subcommand.ts'
 
-export const ANNOUNCE_LIST_CALLS: readonly CtlSubcommand[] = [
+export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'announce-list',
     summary: 'Print announce URLs for a client or .torrent file, one tier per replica.',
-    words: [
+    positionals: [
       [
         '[host...]',
         'public addresses of the replicas, as host or host:UDP-port:HTTP-port; default: their advertised addresses',
@@ -32,8 +32,8 @@ export const ANNOUNCE_LIST_CALLS: readonly CtlSubcommand[] = [
       ],
       ['--dns', 'Print DNS records that tell clients the tracker ports of these hosts (BEP 34).'],
     ],
-    keys: [...KEYS, 'udpPort', 'httpPort'],
-    offline: (words) => words.length > 0,
+    keys: [...CONNECTION_KEYS, 'udpPort', 'httpPort'],
+    offline: (args) => args.length > 0,
     run: announceList,
   },
 ]
@@ -107,8 +107,8 @@ function hostOf(text: string): string | undefined {
 /** Returns the BEP 34 TXT record for each host name. IP addresses are skipped. */
 export function recordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protocol): Map<string, string> {
   const named = endpoints.filter(({ host }) => !/^\[|^[\d.]+$/.test(host))
-  const ports = (protocol: TrackerPort['protocol'], of: readonly number[]): TrackerPort[] =>
-    [...new Set(of)].map((port) => ({ protocol, port }))
+  const ports = (protocol: TrackerPort['protocol'], entryType: readonly number[]): TrackerPort[] =>
+    [...new Set(entryType)].map((port) => ({ protocol, port }))
   return new Map(
     [...Map.groupBy(named, ({ host }) => host)].map(([host, own]) => [
       host,
@@ -134,12 +134,12 @@ const LOCAL_HOST =
   /^(localhost|127\.|10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.|169\.254\.|.*\.(svc|local|internal)$|\[::1\]|\[f[cde])/
 
 function notes(endpoints: readonly AnnounceEndpoint[]): string[] {
-  const near = endpoints.find(({ host }) => LOCAL_HOST.test(host) || !/[.:]/.test(host))
+  const localEndpoint = endpoints.find(({ host }) => LOCAL_HOST.test(host) || !/[.:]/.test(host))
   return [
-    ...(near === undefined
+    ...(localEndpoint === undefined
       ? []
       : [
-          `${near.host} is a local address. For public URLs, give the public host names: skep ctl announce-list tracker0.example.org tracker1.example.org`,
+          `${localEndpoint.host} is a local address. For public URLs, give the public host names: skep ctl announce-list tracker0.example.org tracker1.example.org`,
         ]),
     'Each URL is a separate tier, so a client that gets no response tries the next. One host name with several addresses gives no UDP failover. Add AAAA records only if IPv6 is as reliable as IPv4.',
     'Transmission, rTorrent and qBittorrent announce to every tier; --only udp halves their announces.',

@@ -31,14 +31,14 @@ test('the CA is created once and reused, and private keys have mode 0600', async
   const { out } = await ctl('certs', '--out', folder, 'r0', 'localhost', '--json')
   const { ca, certificates } = JSON.parse(out)
   assert.deepEqual(certificates[1].names, ['localhost', '127.0.0.1', '::1'])
-  const authority = readFileSync(ca, 'utf8')
+  const certificateAuthority = readFileSync(ca, 'utf8')
   const before = readFileSync(certificates[0].cert, 'utf8')
   const again = await ctl('certs', '--out', folder, 'r0', 'r1,10.0.0.2')
   assert.match(again.out, /Used the existing CA .*r0\.crt --tls-key .*r0\.key.*r1\.crt .*iPhone/s)
-  assert.equal(readFileSync(ca, 'utf8'), authority)
+  assert.equal(readFileSync(ca, 'utf8'), certificateAuthority)
   assert.notEqual(readFileSync(certificates[0].cert, 'utf8'), before)
   const issued = new X509Certificate(readFileSync(join(folder, 'r1.crt')))
-  assert(issued.verify(new X509Certificate(authority).publicKey))
+  assert(issued.verify(new X509Certificate(certificateAuthority).publicKey))
   assert.equal(issued.subjectAltName, 'DNS:r1, IP Address:10.0.0.2')
   for (const name of ['ca', 'r0', 'r1'])
     assert.equal(statSync(join(folder, `${name}.key`)).mode & 0o777, 0o600)
@@ -46,7 +46,7 @@ test('the CA is created once and reused, and private keys have mode 0600', async
   rmSync(join(folder, 'ca.key'))
   await assert.rejects(ctl('certs', '--out', folder, 'r0'), /only .*ca\.crt exists/)
   await assert.rejects(ctl('certs', '--out', folder, 'r0', 'a b'), /"a b" is not a valid host name/)
-  assert.equal(readFileSync(ca, 'utf8'), authority)
+  assert.equal(readFileSync(ca, 'utf8'), certificateAuthority)
 })
 
 test('HTTPS works with the right CA or a pinned certificate, and explains each TLS failure', async (t) => {
@@ -59,7 +59,7 @@ test('HTTPS works with the right CA or a pinned certificate, and explains each T
     const certificate = name && (await openCertificate({ cert: at(`${name}.crt`), key: at(`${name}.key`) }))
     const server = await startControlServer({
       ...{ controlHost: '127.0.0.1', controlPort: 0, live: () => ({ ok: true, reason: '' }) },
-      tokens: { shown: () => null, counts: () => false },
+      tokens: { authenticate: () => null, isStillValid: () => false },
       audit: () => {},
       routes: () => {},
       tls: certificate ? { mode: 'required', certificate } : null,
@@ -72,21 +72,21 @@ test('HTTPS works with the right CA or a pinned certificate, and explains each T
   }
   const [local, r0, plain] = [await serve('localhost'), await serve('r0'), await serve(null)]
   // A token error proves that the TLS handshake succeeded.
-  const through = /rejected the token/
+  const tokenRejected = /rejected the token/
   const cases: [port: string, ca: string, says: RegExp][] = [
-    [local, at('ca.crt'), through],
-    [r0, at('r0.crt'), through],
+    [local, at('ca.crt'), tokenRejected],
+    [r0, at('r0.crt'), tokenRejected],
     [r0, at('ca.crt'), /https:.* certificate for other host names\. Set --control-host/],
     [local, at('other/ca.crt'), /untrusted CA\. Select the right CA with --ca/],
     [local, 'system', /untrusted CA/],
     [plain, at('ca.crt'), /does not use TLS: it runs without --tls-cert/],
   ]
-  for (const [port, ca, says] of cases) {
+  for (const [port, ca, expected] of cases) {
     const { code, err } = await ctl('status', '--data-dir', folder, '--control-port', port, '--ca', ca)
     assert.equal(code, 1)
-    assert.match(err, says)
+    assert.match(err, expected)
   }
   const own = ['--data-dir', folder, '--control-port', local]
-  assert.match((await ctl('status', ...own)).err, through, 'loopback clients need no TLS')
+  assert.match((await ctl('status', ...own)).err, tokenRejected, 'loopback clients need no TLS')
   await assert.rejects(ctl('status', ...own, '--ca', at('network.key')), /no PEM certificate found/)
 })

@@ -14,11 +14,11 @@ const CA_DAYS = 3650
 const DAYS = 397
 const NAME = /^(\*\.)?[a-z0-9_]([a-z0-9_-]{0,62})(\.[a-z0-9_-]{1,63})*$/i
 
-export const CERTS_CALLS: readonly CtlSubcommand[] = [
+export const CERTS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'certs',
     summary: 'Create certificates signed by a private CA, for testing TLS or for replicas.',
-    words: [
+    positionals: [
       ['<names...>', 'host names or IP addresses; join several with commas to put them in one certificate'],
     ],
     options: [['--out <folder>', 'Output directory. An existing CA in it is reused.']],
@@ -28,30 +28,30 @@ export const CERTS_CALLS: readonly CtlSubcommand[] = [
   },
 ]
 
-async function certs({ options, json, print }: CtlContext, ...words: string[]): Promise<undefined> {
+async function certs({ options, json, print }: CtlContext, ...args: string[]): Promise<undefined> {
   if (typeof options.out !== 'string') throw new UsageError('certs: --out FOLDER is required')
-  const requested = words.map(namesOf)
+  const requested = args.map(namesOf)
   const folder = options.out
   mkdirSync(folder, { recursive: true, mode: 0o700 })
   const ca = join(folder, 'ca.crt')
-  const { authority, made } = loadOrCreateCa(folder)
+  const { authority: certificateAuthority, created } = loadOrCreateCa(folder)
   const written = requested.map((names) => {
     const path = join(folder, names[0]!.replace('*', '_').replaceAll(':', '-'))
     const files = { cert: `${path}.crt`, key: `${path}.key` }
-    write(files, authority.issue({ names, days: DAYS }))
+    write(files, certificateAuthority.issue({ names, days: DAYS }))
     return { names, ...files }
   })
   if (json) {
     print(JSON.stringify({ ca, certificates: written }))
     return
   }
-  const done = made ? 'Created a CA' : 'Used the existing CA'
+  const done = created ? 'Created a CA' : 'Used the existing CA'
   print(`${done} in ${folder} and issued certificates that are valid for ${DAYS} days:`)
   for (const { cert, key } of written) print(`  --tls-cert ${cert} --tls-key ${key}`)
-  print(trust(ca))
+  print(trustInstructions(ca))
 }
 
-const trust = (ca: string): string => `
+const trustInstructions = (ca: string): string => `
 To trust these certificates, install ${ca}:
   skep ctl     --ca ${ca}
   curl         --cacert ${ca}
@@ -64,18 +64,18 @@ To trust these certificates, install ${ca}:
 Keep ca.key secret: anyone who has it can impersonate any site to these devices.`
 
 /** Parses the comma-separated names of one certificate. */
-function namesOf(word: string): readonly string[] {
-  const names = word.split(',').filter((name) => name !== '')
+function namesOf(arg: string): readonly string[] {
+  const names = arg.split(',').filter((name) => name !== '')
   for (const name of names.length === 0 ? [''] : names)
     if (isIP(name) === 0 && !NAME.test(name))
       throw new UsageError(
-        `certs ${JSON.stringify(word)}: ${JSON.stringify(name)} is not a valid host name or IP address`,
+        `certs ${JSON.stringify(arg)}: ${JSON.stringify(name)} is not a valid host name or IP address`,
       )
   if (names[0] === 'ca') throw new UsageError('certs ca: the name ca is reserved for the CA files')
   return names.includes('localhost') ? [...new Set([...names, '127.0.0.1', '::1'])] : names
 }
 
-function loadOrCreateCa(folder: string): { authority: CertificateAuthority; made: boolean } {
+function loadOrCreateCa(folder: string): { authority: CertificateAuthority; created: boolean } {
   const files = { cert: join(folder, 'ca.crt'), key: join(folder, 'ca.key') }
   const existing = [files.cert, files.key].filter((path) => existsSync(path))
   if (existing.length === 1)
@@ -83,16 +83,16 @@ function loadOrCreateCa(folder: string): { authority: CertificateAuthority; made
       `certs: a CA needs both ca.crt and ca.key, but only ${existing[0]} exists; restore the other file or remove this one`,
     )
   if (existing.length === 0) {
-    const authority = createCertificateAuthority(
+    const certificateAuthority = createCertificateAuthority(
       `Skep development ${new Date().toISOString().slice(0, 10)}`,
       CA_DAYS,
     )
-    write(files, authority.pair)
-    return { authority, made: true }
+    write(files, certificateAuthority.pair)
+    return { authority: certificateAuthority, created: true }
   }
   try {
     const [cert, key] = [files.cert, files.key].map((path) => readFileSync(path, 'utf8')) as [string, string]
-    return { authority: new CertificateAuthority({ cert, key }), made: false }
+    return { authority: new CertificateAuthority({ cert, key }), created: false }
   } catch (error) {
     throw new UsageError(`certs: ${files.cert} cannot be used: ${(error as Error).message}`)
   }

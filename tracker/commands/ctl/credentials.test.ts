@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { Role } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ROOT, world } from '../../admin/control/world.case.ts'
+import { ROOT, startFixture } from '../../admin/control/world.case.ts'
 import { ctlCommand } from './main.ts'
 
 const status = { udpPort: 6969, httpPort: 8168 }
 
 /** Returns a function that runs a command line and captures its stdout, stderr and exit code. */
 async function commandRunner(t: TestContext) {
-  const { port } = await world(t, { status })
+  const { port } = await startFixture(t, { status })
   return async (line: string, token = ROOT) => {
     const result = { out: '', err: '', code: 0 }
     result.code = await ctlCommand([...line.split(' '), `--control-port=${port}`], {
@@ -78,14 +78,14 @@ test('a token is limited to its role, and the error names the required role', as
 })
 
 test('a change sent to a follower is forwarded to the leader', async (t) => {
-  const leader = await world(t)
+  const leader = await startFixture(t)
   const raft = { role: Role.FOLLOWER, leaderControlAddress: `127.0.0.1:${leader.port}` }
-  const follower = await world(t, { leads: false, status: { raft } })
+  const follower = await startFixture(t, { isLeader: false, status: { raft } })
   await follower.root.addPasskey({ name: 'ada' })
   assert.equal((await leader.root.listPasskeys({})).passkeys.length, 1)
-  const alone = await world(t, {
-    leads: false,
+  const takesNoName = await startFixture(t, {
+    isLeader: false,
     status: { raft: { ...raft, leaderControlAddress: '127.0.0.1:1' } },
   })
-  await assert.rejects(alone.root.addPasskey({ name: 'ada' }), /the leader is r1/)
+  await assert.rejects(takesNoName.root.addPasskey({ name: 'ada' }), /the leader is r1/)
 })

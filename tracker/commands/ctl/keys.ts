@@ -6,18 +6,18 @@ import { suggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Key } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { EXPIRES, expiryText, isoTime, lifetimeOf, seenText } from './common/lifetime.ts'
+import { EXPIRES, formatExpiry, isoTime, lifetimeOf, formatLastSeen } from './common/lifetime.ts'
 import { withNameSuggestion } from './common/suggestions.ts'
 import { allKeys } from './common/pagination.ts'
 import { columns } from './common/format.ts'
 
 const ACTIONS = ['list', 'add', 'revoke'] as const
 
-export const KEYS_CALLS: readonly CtlSubcommand[] = [
+export const KEYS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'keys',
     summary: 'Manage the client keys with which agents sign requests to a private tracker.',
-    words: [
+    positionals: [
       ['[action]', 'list, add NAME or revoke NAME', 'list'],
       ['[name]', 'name of the agent, at most 32 bytes'],
     ],
@@ -56,8 +56,8 @@ async function keys(context: CtlContext, action = 'list', name?: string): Promis
 
 const rowOf = (key: Key): string[] => [
   sanitizeForTerminal(key.name),
-  expiryText(key.expiresAt),
-  seenText(key),
+  formatExpiry(key.expiresAt),
+  formatLastSeen(key),
 ]
 
 const jsonOf = ({ name, expiresAt, createdAt, seenSecondsAgo }: Key): object => ({

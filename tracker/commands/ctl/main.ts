@@ -8,46 +8,46 @@ import { complain } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
-import { ACCESS_CALLS } from './access.ts'
-import { ANNOUNCE_LIST_CALLS } from './announce-list.ts'
-import { type CtlIo, type CtlSubcommand, KEYS, runSubcommand } from './common/subcommand.ts'
-import { CERTS_CALLS } from './certs.ts'
-import { DOCTOR_CALLS } from './doctor/doctor.ts'
-import { KEYS_CALLS } from './keys.ts'
-import { MEMBERS_CALLS } from './members.ts'
-import { PASSKEY_CALLS } from './passkeys.ts'
-import { RECOVER_CALLS } from './recover.ts'
+import { ACCESS_COMMANDS } from './access.ts'
+import { ANNOUNCE_LIST_COMMANDS } from './announce-list.ts'
+import { type CtlIo, type CtlSubcommand, CONNECTION_KEYS, runSubcommand } from './common/subcommand.ts'
+import { CERTS_COMMANDS } from './certs.ts'
+import { DOCTOR_COMMANDS } from './doctor/doctor.ts'
+import { KEYS_COMMANDS } from './keys.ts'
+import { MEMBERS_COMMANDS } from './members.ts'
+import { PASSKEY_COMMANDS } from './passkeys.ts'
+import { RECOVER_COMMANDS } from './recover.ts'
 import { CA_OPTION } from './common/tls-options.ts'
-import { SETTINGS_CALLS } from './settings.ts'
-import { SNAPSHOT_CALLS } from './snapshot.ts'
-import { STATUS_CALLS } from './status.ts'
-import { STOP_CALLS } from './stop.ts'
-import { TOKEN_CALLS } from './token.ts'
-import { TOP_CALLS } from './top.ts'
+import { SETTINGS_COMMANDS } from './settings.ts'
+import { SNAPSHOT_COMMANDS } from './snapshot.ts'
+import { STATUS_COMMANDS } from './status.ts'
+import { STOP_COMMANDS } from './stop.ts'
+import { TOKEN_COMMANDS } from './token.ts'
+import { TOP_COMMANDS } from './top.ts'
 import { TOKEN_FILE } from '../../admin/keys/token-file.ts'
 import { exitIfReadsHang } from '../../server/startup/exit.ts'
 
-const CALLS: readonly CtlSubcommand[] = [
-  ...STATUS_CALLS,
-  ...TOP_CALLS,
-  ...SETTINGS_CALLS,
-  ...ACCESS_CALLS,
-  ...PASSKEY_CALLS,
-  ...KEYS_CALLS,
-  ...TOKEN_CALLS,
-  ...MEMBERS_CALLS,
-  ...ANNOUNCE_LIST_CALLS,
-  ...RECOVER_CALLS,
-  ...SNAPSHOT_CALLS,
-  ...STOP_CALLS,
-  ...DOCTOR_CALLS,
-  ...CERTS_CALLS,
+const SUBCOMMANDS: readonly CtlSubcommand[] = [
+  ...STATUS_COMMANDS,
+  ...TOP_COMMANDS,
+  ...SETTINGS_COMMANDS,
+  ...ACCESS_COMMANDS,
+  ...PASSKEY_COMMANDS,
+  ...KEYS_COMMANDS,
+  ...TOKEN_COMMANDS,
+  ...MEMBERS_COMMANDS,
+  ...ANNOUNCE_LIST_COMMANDS,
+  ...RECOVER_COMMANDS,
+  ...SNAPSHOT_COMMANDS,
+  ...STOP_COMMANDS,
+  ...DOCTOR_COMMANDS,
+  ...CERTS_COMMANDS,
 ]
 
 /** Subcommands and flags of `skep ctl`, for shell completion. */
-export const CALL_WORDS: readonly string[] = [
-  ...CALLS.map(({ name }) => name),
-  ...['--json', '--token-file', '--ca', ...KEYS.map((key) => `--${OPTIONS[key].flag}`)],
+export const CTL_COMPLETIONS: readonly string[] = [
+  ...SUBCOMMANDS.map(({ name }) => name),
+  ...['--json', '--token-file', '--ca', ...CONNECTION_KEYS.map((key) => `--${OPTIONS[key].flag}`)],
 ]
 
 const PROCESS: CtlIo = {
@@ -61,12 +61,12 @@ export async function ctlCommand(args: string[], io: CtlIo = PROCESS): Promise<n
   const warn = (message: string): void => complain(message, io.err)
   const program = newCommand('skep ctl', 'Inspect and administer a running replica through its control API.')
   program.usage('[options] <command>').enablePositionalOptions(false)
-  for (const call of CALLS) {
-    const command = commandOf(program, call)
-    command.action(async (...given: unknown[]) => {
-      const words = given.slice(0, -2).flat() as string[]
+  for (const subcommand of SUBCOMMANDS) {
+    const command = commandOf(program, subcommand)
+    command.action(async (...provided: unknown[]) => {
+      const args = provided.slice(0, -2).flat() as string[]
       for (const warning of flagWarnings(command)) warn(warning)
-      code = (await runSubcommand(call, command, words, io)) ?? OK
+      code = (await runSubcommand(subcommand, command, args, io)) ?? OK
     })
   }
   const current = withCurrentCommand(args, ALIASES.ctl, warn)
@@ -74,15 +74,15 @@ export async function ctlCommand(args: string[], io: CtlIo = PROCESS): Promise<n
   return await exitIfReadsHang(code)
 }
 
-function commandOf(program: Command, call: CtlSubcommand): Command {
-  const command = addConfigFlags(program.command(call.name).description(call.summary), call.keys ?? KEYS)
-  for (const [syntax, text, defaultValue] of call.words ?? []) command.argument(syntax, text, defaultValue)
-  for (const [flags, text] of call.options ?? []) command.option(flags, text)
-  if (call.keys === undefined) command.option(...CA_OPTION)
+function commandOf(program: Command, subcommand: CtlSubcommand): Command {
+  const command = addConfigFlags(program.command(subcommand.name).description(subcommand.summary), subcommand.keys ?? CONNECTION_KEYS)
+  for (const [syntax, text, defaultValue] of subcommand.positionals ?? []) command.argument(syntax, text, defaultValue)
+  for (const [flags, text] of subcommand.options ?? []) command.option(flags, text)
+  if (subcommand.keys === undefined) command.option(...CA_OPTION)
   return addFlagAliases(command, ALIASES.ctl)
     .option(...TOKEN_FILE)
     .option('--json', 'Print JSON instead of a table.')
-    .addHelpText('after', examplesOf(call))
+    .addHelpText('after', examplesOf(subcommand))
     .exitOverride()
     .configureOutput({ outputError: () => {} })
     .showSuggestionAfterError(true)

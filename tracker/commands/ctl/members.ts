@@ -11,36 +11,36 @@ import { networkKeyPath } from '../../admin/keys/network-key.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { membersTable, toJson } from './common/format.ts'
 
-export const MEMBERS_CALLS: readonly CtlSubcommand[] = [
+export const MEMBERS_COMMANDS: readonly CtlSubcommand[] = [
   { name: 'members', summary: 'List the members with their roles and replication lag.', run: members },
   {
     name: 'add',
     summary: 'Print the command that joins a new replica to the cluster.',
-    words: [['[name]', 'name of the new replica', '']],
+    positionals: [['[name]', 'name of the new replica', '']],
     run: add,
   },
   {
     name: 'promote',
     summary: 'Promote learners to voters.',
-    words: [['<member...>', 'names or IDs; give two to keep the number of voters odd']],
+    positionals: [['<member...>', 'names or IDs; give two to keep the number of voters odd']],
     run: promote,
   },
   {
     name: 'demote',
     summary: 'Demote voters to learners.',
-    words: [['<member...>', 'names or IDs']],
+    positionals: [['<member...>', 'names or IDs']],
     run: demote,
   },
   {
     name: 'remove',
     summary: 'Permanently remove a member from the cluster.',
-    words: [['<member>', 'name or ID']],
+    positionals: [['<member>', 'name or ID']],
     run: remove,
   },
   {
     name: 'transfer',
     summary: 'Transfer leadership to another voter.',
-    words: [['[member]', 'name or ID; default: the best candidate']],
+    positionals: [['[member]', 'name or ID; default: the best candidate']],
     run: transfer,
   },
   {
@@ -52,7 +52,7 @@ export const MEMBERS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'fault',
     summary: 'Inject a network fault, pause or slow disk, for testing. Requires --allow-faults.',
-    words: [['[member]', 'name or ID of the member whose link is affected']],
+    positionals: [['[member]', 'name or ID of the member whose link is affected']],
     options: [
       ['--cut <out|in|both>', 'Block outgoing connections, incoming connections or both.'],
       ['--delay <duration>', 'Delay all messages to the member.'],
@@ -95,23 +95,23 @@ async function add({ client, configured, json, print }: CtlContext, name = ''): 
     )
     return FAILURE
   }
-  const taken = members.find((m) => m.name === name)
-  const called = name === '' ? freeName(members.map((m) => m.name)) : name
+  const existing = members.find((m) => m.name === name)
+  const label = name === '' ? freeName(members.map((m) => m.name)) : name
   const port = /:(\d+)$/.exec(join[0]!)![1]!
-  const words = ['skep', 'tracker', '--name', called, '--join', join.join(',')]
-  words.push('--replica-address', `HOST:${port}`, '--network-key-file', KEY_FILE)
-  if (json) print(JSON.stringify({ name: called, join, command: shellWords(words) }, null, 2))
+  const args = ['skep', 'tracker', '--name', label, '--join', join.join(',')]
+  args.push('--replica-address', `HOST:${port}`, '--network-key-file', KEY_FILE)
+  if (json) print(JSON.stringify({ name: label, join, command: shellWords(args) }, null, 2))
   else {
     const key = networkKeyPath(configured.config.dataDir, configured.config.networkKeyFile)
     print(`Copy ${key} to ${KEY_FILE} on the new machine (mode 0600), then run there:`)
-    print(`  ${shellWords(words)}`)
+    print(`  ${shellWords(args)}`)
     print(
       'Replace HOST with the name or address at which the other replicas reach the new one. It joins as a learner',
     )
     print(
       'and is promoted once it has caught up, if the number of voters stays odd (see skep ctl members).',
     )
-    if (taken !== undefined)
+    if (existing !== undefined)
       print(
         `A member named ${name} already exists. If that member is lost, the new replica replaces it; otherwise it is rejected.`,
       )
@@ -160,10 +160,10 @@ const eventLine = ({
   memberNumber,
   detail,
 }: EventsResponse): string => {
-  const called = memberNumber === 0 ? '' : `, ID ${memberNumber}`
-  const who = memberId === 0n ? '' : `: ${memberName}${called}`
-  const time = at.replace('T', ' ').replace('Z', '')
-  return `${time}  term ${String(term).padEnd(4)}  ${kind}${who}${detail === '' ? '' : ` (${detail})`}`
+  const label = memberNumber === 0 ? '' : `, ID ${memberNumber}`
+  const who = memberId === 0n ? '' : `: ${memberName}${label}`
+  const parseDurationMs = at.replace('T', ' ').replace('Z', '')
+  return `${parseDurationMs}  term ${String(term).padEnd(4)}  ${kind}${who}${detail === '' ? '' : ` (${detail})`}`
 }
 
 const CUTS: Readonly<Record<string, Cut>> = { out: Cut.OUT, in: Cut.IN, both: Cut.BOTH }
@@ -176,14 +176,14 @@ async function fault(context: CtlContext, member?: string): Promise<undefined> {
   const own = options.pause === true || options.slowDisk !== undefined
   if (own === (member !== undefined))
     throw new UsageError('fault needs either a member, or --pause or --slow-disk for this replica')
-  if (member === undefined) return await ownFault(context)
+  if (member === undefined) return await injectLocalFault(context)
   const cut = options.cut === undefined ? Cut.UNSPECIFIED : CUTS[String(options.cut)]
   if (cut === undefined)
     throw new UsageError(
       `--cut ${options.cut}: expected out, in or both${suggestion(String(options.cut), Object.keys(CUTS))}`,
     )
-  const durationMs = options.heal === true ? 0 : time('--for', options.for ?? '10s')
-  const delayMs = options.delay === undefined ? 0 : time('--delay', options.delay)
+  const durationMs = options.heal === true ? 0 : parseDurationMs('--for', options.for ?? '10s')
+  const delayMs = options.delay === undefined ? 0 : parseDurationMs('--delay', options.delay)
   const loss = Number(options.loss ?? 0)
   if (!(loss >= 0 && loss <= 1)) throw new UsageError(`--loss ${options.loss}: expected a fraction from 0 to 1`)
   await client.injectFault({ member, cut, delayMs, loss, durationMs })
@@ -196,21 +196,21 @@ async function fault(context: CtlContext, member?: string): Promise<undefined> {
     )
 }
 
-async function ownFault({ client, json, options, print }: CtlContext): Promise<undefined> {
-  const durationMs = options.heal === true ? 0 : time('--for', options.for ?? '10s')
+async function injectLocalFault({ client, json, options, print }: CtlContext): Promise<undefined> {
+  const durationMs = options.heal === true ? 0 : parseDurationMs('--for', options.for ?? '10s')
   const slow = options.slowDisk !== undefined
   if (slow && options.pause === true)
     throw new UsageError('--pause and --slow-disk cannot be combined')
-  const delayMs = slow ? time('--slow-disk', options.slowDisk) : 0
+  const delayMs = slow ? parseDurationMs('--slow-disk', options.slowDisk) : 0
   await client.injectFault({ own: slow ? OwnFault.SLOW_DISK : OwnFault.PAUSE, delayMs, durationMs })
   print(
     json ? '{}' : durationMs === 0 ? 'fault removed' : `fault injected for ${durationMs / 1000} s`,
   )
 }
 
-function time(what: string, given: unknown): number {
-  const ms = parseMilliseconds(String(given))
+function parseDurationMs(flag: string, provided: unknown): number {
+  const ms = parseMilliseconds(String(provided))
   if (ms === null || !Number.isInteger(ms))
-    throw new UsageError(`${what} ${given}: expected a duration such as 200ms or 10s`)
+    throw new UsageError(`${flag} ${provided}: expected a duration such as 200ms or 10s`)
   return ms
 }

@@ -10,7 +10,7 @@ import { rounded, size } from '@skep/wire/format.ts'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
 import { memberEndpoints, portsOf, tiersOf } from './common/endpoints.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { EXPIRES, expiryText, isoTime, lifetimeOf, seenText } from './common/lifetime.ts'
+import { EXPIRES, formatExpiry, isoTime, lifetimeOf, formatLastSeen } from './common/lifetime.ts'
 import { withNameSuggestion } from './common/suggestions.ts'
 import { allPasskeys } from './common/pagination.ts'
 import { columns } from './common/format.ts'
@@ -18,11 +18,11 @@ import { columns } from './common/format.ts'
 const ACTIONS = ['list', 'add', 'show', 'revoke', 'rotate'] as const
 const SORTS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
 
-export const PASSKEY_CALLS: readonly CtlSubcommand[] = [
+export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'passkeys',
     summary: 'Manage passkeys, the personal announce URLs of a private tracker.',
-    words: [
+    positionals: [
       ['[action]', 'list, add NAME, show NAME, revoke NAME or rotate (replace the signing key)', 'list'],
       ['[name]', 'name of the user, at most 32 bytes'],
     ],
@@ -47,9 +47,9 @@ async function passkeys(context: CtlContext, action = 'list', name?: string): Pr
     throw new UsageError(
       `passkeys ${action}: expected list, add, show, revoke or rotate${suggestion(action, ACTIONS)}`,
     )
-  const alone = action === 'list' || action === 'rotate'
-  if (alone && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
-  if (!alone && name === undefined) throw new UsageError(`passkeys ${action} needs a user name`)
+  const takesNoName = action === 'list' || action === 'rotate'
+  if (takesNoName && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
+  if (!takesNoName && name === undefined) throw new UsageError(`passkeys ${action} needs a user name`)
   if (action === 'list') await list(context)
   else if (action === 'rotate') await rotate(context)
   else if (action === 'revoke') await revoke(context, name!)
@@ -64,14 +64,14 @@ async function list({ client, json, options, print, note }: CtlContext): Promise
   const sorted = all.toSorted(ORDERS[sort as keyof typeof ORDERS])
   if (json) print(JSON.stringify(sorted.map(jsonOf), null, 2))
   else if (all.length === 0) note('no passkeys; create one with skep ctl passkeys add NAME')
-  else print(columns(HEAD, sorted.map(rowOf)))
+  else print(columns(HEADER, sorted.map(rowOf)))
 }
 
 /** Returns the share ratio (uploaded over downloaded), or Infinity if nothing was downloaded. */
 const ratioOf = ({ uploadedBytes, downloadedBytes }: Passkey): number =>
   downloadedBytes === 0n ? Number.POSITIVE_INFINITY : Number(uploadedBytes) / Number(downloadedBytes)
 
-const seenAgo = ({ seenSecondsAgo }: Passkey): number => Number(seenSecondsAgo ?? Number.MAX_SAFE_INTEGER)
+const secondsSinceSeen = ({ seenSecondsAgo }: Passkey): number => Number(seenSecondsAgo ?? Number.MAX_SAFE_INTEGER)
 const byName = (a: Passkey, b: Passkey): number => a.name.localeCompare(b.name, 'en', { numeric: true })
 
 /** Sort orders. Names, ratios and time since last seen ascend, while peer counts and byte totals descend. */
@@ -81,20 +81,20 @@ const ORDERS: Readonly<Record<(typeof SORTS)[number], (a: Passkey, b: Passkey) =
   down: (a, b) => Number(b.downloadedBytes - a.downloadedBytes) || byName(a, b),
   up: (a, b) => Number(b.uploadedBytes - a.uploadedBytes) || byName(a, b),
   ratio: (a, b) => (ratioOf(a) === ratioOf(b) ? byName(a, b) : ratioOf(a) - ratioOf(b)),
-  seen: (a, b) => seenAgo(a) - seenAgo(b) || byName(a, b),
+  seen: (a, b) => secondsSinceSeen(a) - secondsSinceSeen(b) || byName(a, b),
 }
 
-const HEAD = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
+const HEADER = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
 
 const rowOf = (passkey: Passkey): string[] => [
   sanitizeForTerminal(passkey.name),
   passkey.infoHash.length === 0 ? 'all' : hex(passkey.infoHash),
-  expiryText(passkey.expiresAt),
+  formatExpiry(passkey.expiresAt),
   passkey.maxPeers === 0 ? String(passkey.peers) : `${passkey.peers} of ${passkey.maxPeers}`,
   size(passkey.downloadedBytes),
   size(passkey.uploadedBytes),
   passkey.downloadedBytes === 0n ? '-' : rounded(ratioOf(passkey)),
-  seenText(passkey),
+  formatLastSeen(passkey),
 ]
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')

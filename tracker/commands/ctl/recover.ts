@@ -11,14 +11,14 @@ import { recover } from '../../replica/membership/recover.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
-export const RECOVER_CALLS: readonly CtlSubcommand[] = [
+export const RECOVER_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'recover',
     summary: 'Rebuild the cluster from one stopped replica after a permanent loss of quorum.',
     options: [['--force', 'Perform the recovery. Without this flag, only report what would be lost.']],
     keys: ['dataDir'],
     offline: () => true,
-    run: (context) => recoverHere(context),
+    run: (context) => runRecover(context),
   },
 ]
 
@@ -26,7 +26,7 @@ export const RECOVER_CALLS: readonly CtlSubcommand[] = [
 const CORE_BYTES = 64 * 1024 * 1024
 
 /** Prints what a recovery would lose and, with `--force`, performs it. */
-async function recoverHere({ configured, options, json, print, note }: CtlContext): Promise<number> {
+async function runRecover({ configured, options, json, print, note }: CtlContext): Promise<number> {
   const { dataDir } = configured.config
   const force = options.force === true
   const folder = join(dataDir, 'replica')

@@ -40,7 +40,7 @@ export async function verifyBackup(
   }
 }
 
-export async function* piecesOf(messages: AsyncIterable<SaveSnapshotResponse>): AsyncGenerator<Uint8Array> {
+export async function* chunksOf(messages: AsyncIterable<SaveSnapshotResponse>): AsyncGenerator<Uint8Array> {
   for await (const { chunk } of messages) yield chunk
 }
 
@@ -78,7 +78,7 @@ async function replace(
     key: [0, 0, 0, 0],
   })
   const difference = differenceOf(
-    await tableOf(chunksIn(piecesOf(client.saveSnapshot({})))),
+    await tableOf(chunksIn(chunksOf(client.saveSnapshot({})))),
     next,
     MAX_LISTED_TORRENTS,
   )
@@ -96,11 +96,11 @@ async function replace(
     note(`nothing was changed: ${notLeaderMessage(raft?.leaderName ?? '', raft?.leaderControlAddress ?? '')}`)
     return TEMPORARY
   }
-  const need = BigInt(FREE_SPACE_FACTOR * statSync(file).size)
-  const free = status.disk?.freeBytes ?? need
-  if (free < need) {
+  const requiredBytes = BigInt(FREE_SPACE_FACTOR * statSync(file).size)
+  const free = status.disk?.freeBytes ?? requiredBytes
+  if (free < requiredBytes) {
     note(
-      `nothing was changed: the leader's disk has ${size(free)} free, but the restore temporarily needs ${size(need)}`,
+      `nothing was changed: the leader's disk has ${size(free)} free, but the restore temporarily needs ${size(requiredBytes)}`,
     )
     return TEMPORARY
   }
@@ -166,12 +166,12 @@ async function writeNewCluster(
   const { levelDisk } = await import('../../replica/log/leveldb.ts')
   const log = await openLog(levelDisk(join(dataDir, 'replica')), { group: 0, allowUnsyncedWrites: false })
   try {
-    const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
-    const identity = newRestoredIdentity(words, MAX_CLUSTER_VERSION)
-    const memberId = memberIdOf(words[11]!, words[12]!)
+    const args = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
+    const identity = newRestoredIdentity(args, MAX_CLUSTER_VERSION)
+    const memberId = memberIdOf(args[11]!, args[12]!)
     const address = replicaAddressOf(config) ?? ''
-    const pieces = () => readFilePieces(file)
-    await restoreBackup({ ...identity, log, name, address, memberId, pieces, clusterVersion: MAX_CLUSTER_VERSION })
+    const chunks = () => readFilePieces(file)
+    await restoreBackup({ ...identity, log, name, address, memberId, pieces: chunks, clusterVersion: MAX_CLUSTER_VERSION })
     return { clusterId: identity.clusterId, memberId, name }
   } finally {
     await log.close()

@@ -18,11 +18,11 @@ import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { allKeys, allPasskeys } from './common/pagination.ts'
 import { settingsTable, toJson } from './common/format.ts'
 
-export const SETTINGS_CALLS: readonly CtlSubcommand[] = [
+export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'settings',
     summary: 'Show or change the cluster settings.',
-    words: [
+    positionals: [
       ['[action]', 'get or set', 'get'],
       ['[name=value...]', 'such as interval=20m numwant-max=100 passkeys=required'],
     ],
@@ -47,15 +47,15 @@ const SETTING_NAMES = Object.keys(SETTINGS) as readonly (keyof typeof SETTINGS)[
 async function settings(
   { client, json, print, note }: CtlContext,
   action = 'get',
-  ...words: string[]
+  ...args: string[]
 ): Promise<undefined> {
   if (action !== 'get' && action !== 'set')
     throw new UsageError(`settings ${action}: expected get or set${suggestion(action, ['get', 'set'])}`)
-  if (action === 'set' && words.length === 0)
+  if (action === 'set' && args.length === 0)
     throw new UsageError('settings set needs name=value, such as interval=20m')
-  if (action === 'get' && words.length > 0) throw new UsageError('settings get takes no arguments')
+  if (action === 'get' && args.length > 0) throw new UsageError('settings get takes no arguments')
   const { settings: current } =
-    action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(words, note))
+    action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(args, note))
   print(json ? toJson('settings', current!) : settingsTable(current!))
   if (action === 'get' || current?.passkeys !== PasskeyMode.REQUIRED) return
   const passkeys = await allPasskeys(client)
@@ -70,23 +70,23 @@ async function settings(
 
 /** Parses `name=value` arguments. Throws `UsageError` for an unknown name or an out-of-range value. */
 function parseSettings(
-  words: readonly string[],
+  args: readonly string[],
   warn: CtlContext['note'],
 ): MessageInitShape<typeof ChangeSettingsRequestSchema> {
   const change: Record<string, unknown> = {}
-  for (const word of words) {
-    const equals = word.indexOf('=')
-    const given = equals < 0 ? word : word.slice(0, equals)
-    const name = currentName(ALIASES.tracker.options, given)
+  for (const arg of args) {
+    const equals = arg.indexOf('=')
+    const provided = equals < 0 ? arg : arg.slice(0, equals)
+    const name = currentName(ALIASES.tracker.options, provided)
     const key = SETTINGS[name as keyof typeof SETTINGS]
     if (key === undefined)
       throw new UsageError(
         `unknown setting ${name}${suggestion(name, SETTING_NAMES)}; the settings are ${SETTING_NAMES.join(', ')}`,
       )
-    if (name !== given) warn(deprecation(`the setting ${given}`, name))
+    if (name !== provided) warn(deprecation(`the setting ${provided}`, name))
     if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${OPTIONS[key].type.limits}`)
-    const value = optionValue(TABLE, key, word.slice(equals + 1))
-    if (value === undefined) throw new UsageError(`${word}: ${name} must be ${OPTIONS[key].type.limits}`)
+    const value = optionValue(TABLE, key, arg.slice(equals + 1))
+    if (value === undefined) throw new UsageError(`${arg}: ${name} must be ${OPTIONS[key].type.limits}`)
     change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingApiValue(key, value)
   }
   return change

@@ -17,15 +17,15 @@ import {
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { PAGE } from '../../swarm/table/layout.ts'
 import { anonymizeSnapshot } from '../../swarm/machine/backup-conversion.ts'
-import { type CtlContext, type CtlSubcommand, KEYS } from './common/subcommand.ts'
-import { piecesOf, restore, verifyBackup } from './restore.ts'
+import { type CtlContext, type CtlSubcommand, CONNECTION_KEYS } from './common/subcommand.ts'
+import { chunksOf, restore, verifyBackup } from './restore.ts'
 import { toJson } from './common/format.ts'
 
-export const SNAPSHOT_CALLS: readonly CtlSubcommand[] = [
+export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'snapshot',
     summary: 'Take a snapshot, or save, check or restore a backup.',
-    words: [
+    positionals: [
       ['[action]', 'take (snapshot now and compact the log), save FILE, check FILE or restore FILE', 'take'],
       [
         '[file]',
@@ -39,7 +39,7 @@ export const SNAPSHOT_CALLS: readonly CtlSubcommand[] = [
         'For restore: confirm replacing all swarms of the running cluster with this ID.',
       ],
     ],
-    keys: [...KEYS, 'name', 'replicaAddress'],
+    keys: [...CONNECTION_KEYS, 'name', 'replicaAddress'],
     offline: ([action]) => action === 'check' || action === 'restore',
     run: snapshot,
   },
@@ -69,7 +69,7 @@ async function take({ client, json, print }: CtlContext): Promise<undefined> {
 }
 
 async function save({ client, json, print, note }: CtlContext, file: string): Promise<number | undefined> {
-  const bytes = await writeBackup(file, anonymousFile(piecesOf(client.saveSnapshot({})))).catch(
+  const bytes = await writeBackup(file, anonymizeBackup(chunksOf(client.saveSnapshot({})))).catch(
     (error: unknown) => {
       if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
       note(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`)
@@ -91,18 +91,18 @@ function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
  * Rehashes the table with a random seed, because its original order would leak information about the
  * cluster's hash key.
  */
-function anonymousFile(pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+function anonymizeBackup(pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
   const hashSeed = randomBytes(4).readInt32LE()
   return rewriteBackup(
     pieces,
-    (birth) => ({ ...(birth as BootstrapRecord), hashSeed, level: 1 }),
+    (bootstrap) => ({ ...(bootstrap as BootstrapRecord), hashSeed, level: 1 }),
     (chunks) => anonymizeSnapshot(chunks, hashSeed),
   )
 }
 
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */
-function describe({ clusterId, index, birth }: BackupHeader, fileBytes: number): string {
-  const { limits } = birth as BootstrapRecord
+function describe({ clusterId, index, birth: bootstrap }: BackupHeader, fileBytes: number): string {
+  const { limits } = bootstrap as BootstrapRecord
   const capacity = `${counted(limits.torrents, 'torrent')} and ${counted(limits.pages4 * PAGE, 'IPv4 peer')}`
   return `${size(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}`
 }

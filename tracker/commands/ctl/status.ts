@@ -3,7 +3,7 @@
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { statusTable, toJson } from './common/format.ts'
 
-export const STATUS_CALLS: readonly CtlSubcommand[] = [
+export const STATUS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'status',
     summary: 'Show the status of the replica.',

@@ -7,7 +7,7 @@ import { parseMilliseconds } from '@skep/cli/options/values.ts'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
-export const STOP_CALLS: readonly CtlSubcommand[] = [
+export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'drain',
     summary: 'Prepare for shutdown: transfer leadership, fail readiness, keep serving.',
@@ -86,9 +86,9 @@ async function start({ client, json, print }: CtlContext): Promise<number | unde
   }
 }
 
-function durationOf(given: unknown): number {
-  const ms = parseMilliseconds(String(given))
+function durationOf(provided: unknown): number {
+  const ms = parseMilliseconds(String(provided))
   if (ms === null || !Number.isInteger(ms) || ms > 600_000)
-    throw new UsageError(`--for ${given}: expected a duration of at most 10m, such as 500ms or 10s`)
+    throw new UsageError(`--for ${provided}: expected a duration of at most 10m, such as 500ms or 10s`)
   return ms
 }

@@ -10,7 +10,7 @@ import { TOKEN_ROLES } from '../../admin/control/credential-handlers.ts'
 import { ROLES, type Role } from '../../admin/auth/roles.ts'
 import { controlToken, listingToken, networkKeyPath, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { EXPIRES, expiryText, isoTime, lifetimeOf } from './common/lifetime.ts'
+import { EXPIRES, formatExpiry, isoTime, lifetimeOf } from './common/lifetime.ts'
 import { withNameSuggestion } from './common/suggestions.ts'
 import { columns } from './common/format.ts'
 
@@ -21,11 +21,11 @@ const DERIVED_TOKENS: { readonly [what: string]: (networkKey: string) => string 
 }
 const ACTIONS = [...Object.keys(DERIVED_TOKENS), 'list', 'add', 'revoke']
 
-export const TOKEN_CALLS: readonly CtlSubcommand[] = [
+export const TOKEN_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'token',
     summary: 'Print or manage control API tokens.',
-    words: [
+    positionals: [
       [
         '[action]',
         'read (print a token for swarm lists only), control (print an admin token), list, add NAME or revoke NAME',
@@ -80,17 +80,17 @@ async function token(context: CtlContext, action = 'read', name?: string): Promi
 
 async function printDerived(
   { configured, json, print }: CtlContext,
-  make: (networkKey: string) => string,
+  deriveToken: (networkKey: string) => string,
 ): Promise<void> {
   const { dataDir, networkKeyFile } = configured.config
   const { keys } = await readNetworkKeys(networkKeyPath(dataDir, networkKeyFile))
-  print(json ? JSON.stringify({ token: make(keys[0]!) }) : make(keys[0]!))
+  print(json ? JSON.stringify({ token: deriveToken(keys[0]!) }) : deriveToken(keys[0]!))
 }
 
-function roleOf(given: unknown = 'reader'): TokenRole {
-  const role = ROLES.find((each) => each === given)
+function roleOf(provided: unknown = 'reader'): TokenRole {
+  const role = ROLES.find((each) => each === provided)
   if (role !== undefined) return TOKEN_ROLES[role]
-  throw new UsageError(`--role ${given}: expected reader, operator or admin${suggestion(String(given), ROLES)}`)
+  throw new UsageError(`--role ${provided}: expected reader, operator or admin${suggestion(String(provided), ROLES)}`)
 }
 
 const roleName = (role: TokenRole): Role | '?' => ROLES.find((each) => TOKEN_ROLES[each] === role) ?? '?'
@@ -98,7 +98,7 @@ const roleName = (role: TokenRole): Role | '?' => ROLES.find((each) => TOKEN_ROL
 const rowOf = ({ name, role, expiresAt, createdAt }: Token): string[] => [
   sanitizeForTerminal(name),
   roleName(role),
-  expiryText(expiresAt),
+  formatExpiry(expiresAt),
   isoTime(createdAt)!.slice(0, 10),
 ]
 

@@ -6,7 +6,7 @@ import { Action, type Talker, type TopResponse } from '@skep/wire/proto/gen/skep
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { toJson } from './common/format.ts'
 
-export const TOP_CALLS: readonly CtlSubcommand[] = [
+export const TOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'top',
     summary: 'Show the busiest networks and torrents, refreshed every second until Ctrl-C.',
@@ -16,7 +16,7 @@ export const TOP_CALLS: readonly CtlSubcommand[] = [
 ]
 
 const REFRESH_MS = 1000
-const NAMED_SHOWN = 20
+const MAX_NAMED_PEERS = 20
 
 const ACTION_LABELS: Readonly<Record<Action, string>> = {
   [Action.UNSPECIFIED]: '',
@@ -41,19 +41,19 @@ export function topTable({ networks, torrents, named }: TopResponse): string {
       const rate = perSecond < 10 ? perSecond.toFixed(1) : Math.round(perSecond).toLocaleString('en')
       return `${name.padEnd(width)}${rate.padStart(10)}${`${(share * 100).toFixed(1)} %`.padStart(9)}  ${ACTION_LABELS[action]}`.trimEnd()
     })
-  const none = ['no requests']
+  const expectNoArgs = ['no requests']
   return [
     `${'network'.padEnd(24)}requests/s    share`,
-    ...(networks.length === 0 ? none : rows(networks, 24)),
+    ...(networks.length === 0 ? expectNoArgs : rows(networks, 24)),
     '',
     `${'torrent'.padEnd(40)}announces/s   share`,
-    ...(torrents.length === 0 ? none : rows(torrents, 41)),
+    ...(torrents.length === 0 ? expectNoArgs : rows(torrents, 41)),
     ...(named.length === 0 ? [] : ['', `${'peer'.padEnd(40)}seconds ago  reported name`]),
     ...named
-      .slice(0, NAMED_SHOWN)
+      .slice(0, MAX_NAMED_PEERS)
       .map(
         ({ address, ageSeconds, name }) => `${address.padEnd(40)}${String(ageSeconds).padStart(11)}  ${name}`,
       ),
-    ...(named.length > NAMED_SHOWN ? [`and ${named.length - NAMED_SHOWN} more; use --json to see all`] : []),
+    ...(named.length > MAX_NAMED_PEERS ? [`and ${named.length - MAX_NAMED_PEERS} more; use --json to see all`] : []),
   ].join('\n')
 }

@@ -23,7 +23,7 @@ async function announceUrlsOf(url: string): Promise<readonly string[]> {
     const { announce } = (await response.json()) as { announce?: unknown }
     const list = Array.isArray(announce) ? announce : []
     return list
-      .filter((one): one is string => typeof one === 'string' && URL.canParse(one))
+      .filter((item): item is string => typeof item === 'string' && URL.canParse(item))
       .slice(0, MAX_URLS)
   } catch {
     return []

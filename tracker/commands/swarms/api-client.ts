@@ -37,10 +37,10 @@ export type ServiceTarget = {
   readonly secure?: AgentOptions | null
 }
 
-export class Service {
+export class FailoverClient {
   private readonly endpoints: readonly { readonly url: string; readonly client: TrackerClient }[]
   private readonly timeoutMs: number
-  private inUse = 0
+  private activeIndex = 0
 
   /**
    * `urls` are base URLs such as `http://127.0.0.1:8168`. `tokens` lists the active token first; if it is
@@ -58,14 +58,14 @@ export class Service {
 
   /** URL of the replica currently in use. */
   get url(): string {
-    return this.endpoints[this.inUse]!.url
+    return this.endpoints[this.activeIndex]!.url
   }
 
   /** Makes a unary call, trying each replica in turn if one is unavailable. Rejects with `CallError`. */
-  async ask<T>(call: (client: TrackerClient) => Promise<T>): Promise<T> {
+  async call<T>(call: (client: TrackerClient) => Promise<T>): Promise<T> {
     for (let tried = 1; ; tried++)
       try {
-        return await call(this.endpoints[this.inUse]!.client)
+        return await call(this.endpoints[this.activeIndex]!.client)
       } catch (error) {
         this.failOver(error, tried < this.endpoints.length)
       }
@@ -81,21 +81,21 @@ export class Service {
   ): AsyncGenerator<T> {
     for (let tried = 1; ; tried++) {
       let started = false
-      const silent = new AbortController()
-      let timer = setTimeout(() => silent.abort(), this.timeoutMs)
+      const idleAbort = new AbortController()
+      let timer = setTimeout(() => idleAbort.abort(), this.timeoutMs)
       try {
-        const either = AbortSignal.any([signal, silent.signal])
-        for await (const message of call(this.endpoints[this.inUse]!.client, either)) {
+        const either = AbortSignal.any([signal, idleAbort.signal])
+        for await (const message of call(this.endpoints[this.activeIndex]!.client, either)) {
           clearTimeout(timer)
           started = true
           // The idle timer is stopped here, so that a slow consumer does not trigger it.
           yield message
-          timer = setTimeout(() => silent.abort(), STREAM_IDLE_MS)
+          timer = setTimeout(() => idleAbort.abort(), STREAM_IDLE_MS)
         }
         return
       } catch (error) {
         const timeout = new ConnectError('the stream timed out without a message', Code.DeadlineExceeded)
-        this.failOver(silent.signal.aborted ? timeout : error, !started && tried < this.endpoints.length)
+        this.failOver(idleAbort.signal.aborted ? timeout : error, !started && tried < this.endpoints.length)
       } finally {
         clearTimeout(timer)
       }
@@ -106,13 +106,13 @@ export class Service {
    * Switches to the next replica if the error is specific to this one. Throws `CallError` unless the call
    * should be retried.
    */
-  private failOver(error: unknown, again: boolean): void {
+  private failOver(error: unknown, canRetry: boolean): void {
     const { url } = this
     const shouldFailOver =
       networkErrorCode(error) !== null ||
       (error instanceof ConnectError && FAILOVER_CODES.includes(error.code))
-    if (shouldFailOver) this.inUse = (this.inUse + 1) % this.endpoints.length
-    if (!shouldFailOver || !again) throw callError(error, url)
+    if (shouldFailOver) this.activeIndex = (this.activeIndex + 1) % this.endpoints.length
+    if (!shouldFailOver || !canRetry) throw callError(error, url)
   }
 }
 
@@ -138,10 +138,10 @@ const TRANSIENT_CODES: readonly Code[] = [
 /** Converts a `ConnectError` to a `CallError`. Any other error is a bug and is rethrown. */
 function callError(error: unknown, url: string): CallError {
   if (!(error instanceof ConnectError)) throw error
-  const why = networkErrorCode(error)
-  if (why !== null)
+  const reason = networkErrorCode(error)
+  if (reason !== null)
     return new CallError(
-      `cannot connect to ${url} (${why}). Check that the tracker is running, or set --http HOST:PORT`,
+      `cannot connect to ${url} (${reason}). Check that the tracker is running, or set --http HOST:PORT`,
       UNAVAILABLE,
       Code.Unavailable,
     )

@@ -18,18 +18,18 @@ export function changesOf({ reset, swarms, gone, peers }: Omit<WatchSwarmsRespon
     ...(reset ? [{ change: 'reset' }] : []),
     ...gone.map((infoHash) => ({ change: 'gone', infoHash: hex(infoHash) })),
     ...swarms.map((swarm) => ({ change: 'swarm', ...swarmJson(swarm) })),
-    ...peers.map((of) => ({
-      ...{ change: 'peers', infoHash: hex(of.infoHash) },
-      ...{ peers: of.peers.map(peerJson), moreCount: of.moreCount },
+    ...peers.map((swarmPeers) => ({
+      ...{ change: 'peers', infoHash: hex(swarmPeers.infoHash) },
+      ...{ peers: swarmPeers.peers.map(peerJson), moreCount: swarmPeers.moreCount },
     })),
   ]
 }
 
-export async function printChanges(seen: AsyncIterable<SwarmWatchEvent>): Promise<number> {
-  for await (const one of seen) {
-    if (one.kind === 'lost') complain(`${one.why}; retrying`)
+export async function printChanges(events: AsyncIterable<SwarmWatchEvent>): Promise<number> {
+  for await (const item of events) {
+    if (item.kind === 'disconnected') complain(`${item.reason}; retrying`)
     else
-      for (const change of changesOf(one.message))
+      for (const change of changesOf(item.message))
         if (!process.stdout.write(`${JSON.stringify(change)}\n`)) await once(process.stdout, 'drain')
   }
   return OK

@@ -14,9 +14,9 @@ import {
   networkKeyPath,
   readNetworkKeys,
 } from '../../admin/keys/network-key.ts'
-import { givenToken, TOKEN_FILE } from '../../admin/keys/token-file.ts'
+import { tokenSourceOf, TOKEN_FILE } from '../../admin/keys/token-file.ts'
 import { parseEndpoints } from './base-urls.ts'
-import { CallError, Service } from './api-client.ts'
+import { CallError, FailoverClient } from './api-client.ts'
 
 /** `read` allows listing swarms. `control` allows everything. */
 type Permission = 'read' | 'control'
@@ -48,10 +48,10 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
   const secure = secureOptions(ca)
   const baseUrls = parseEndpoints(http ?? '127.0.0.1', config.httpPort)
   const urls = secure === null ? baseUrls : baseUrls.map((url) => url.replace(/^http:/, 'https:'))
-  const given = givenToken(tokenFile, environment)
-  if (given !== null) return { urls, secure, source: given.source, tokens: async () => [await given.read()] }
+  const connection = tokenSourceOf(tokenFile, environment)
+  if (connection !== null) return { urls, secure, source: connection.source, tokens: async () => [await connection.read()] }
   const path = networkKeyPath(config.dataDir, config.networkKeyFile)
-  const make = { read: listingToken, control: controlToken }
+  const deriveToken = { read: listingToken, control: controlToken }
   const hint =
     "set --data-dir to the replica's data directory, --network-key-file to its key, or --token-file to a token"
   return {
@@ -59,7 +59,7 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
     source: `${path}; ${hint}`,
     tokens: async (permission) => {
       try {
-        return (await readNetworkKeys(path)).keys.map(make[permission])
+        return (await readNetworkKeys(path)).keys.map(deriveToken[permission])
       } catch (error) {
         if (!(error instanceof NetworkKeyError)) throw error
         throw new CallError(`no token: ${error.message}; ${hint}`, FAILURE, Code.Unauthenticated)
@@ -69,7 +69,7 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
 }
 
 /** Returns an authenticated client. Rejects with `CallError`. */
-export const authenticatedService = async (
-  given: ConnectionOptions,
+export const authenticatedClient = async (
+  connection: ConnectionOptions,
   permission: Permission,
-): Promise<Service> => new Service(given, await given.tokens(permission))
+): Promise<FailoverClient> => new FailoverClient(connection, await connection.tokens(permission))

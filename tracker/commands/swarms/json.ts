@@ -14,17 +14,17 @@ export const swarmJson = ({
   seeders,
   leechers,
   completed,
-  publication: facts,
+  publication: metadata,
 }: Listed): object => ({
-  ...{ infoHash: hex(infoHash), name: facts?.name ?? null },
-  ...(facts === undefined
+  ...{ infoHash: hex(infoHash), name: metadata?.name ?? null },
+  ...(metadata === undefined
     ? {}
     : {
-        sizeBytes: Number(facts.sizeBytes),
-        pieceLengthBytes: facts.pieceLengthBytes,
-        filesCount: facts.filesCount,
-        private: facts.private,
-        ageSeconds: Number(facts.ageSeconds),
+        sizeBytes: Number(metadata.sizeBytes),
+        pieceLengthBytes: metadata.pieceLengthBytes,
+        filesCount: metadata.filesCount,
+        private: metadata.private,
+        ageSeconds: Number(metadata.ageSeconds),
       }),
   ...{ seeders, leechers, completed },
 })

@@ -9,7 +9,7 @@ import { counted } from '@skep/wire/format.ts'
 import { printChanges } from './changes.ts'
 import { tableOf } from './rows.ts'
 import { drawSwarms } from './screen.ts'
-import type { Service } from './api-client.ts'
+import type { FailoverClient } from './api-client.ts'
 import { swarmJson } from './json.ts'
 import { watch } from './watch.ts'
 
@@ -25,7 +25,7 @@ export type Listing = {
 }
 
 /** Prints the swarms as a table or a JSON array. Rejects with `CallError`, possibly after partial output. */
-export async function listSwarms(service: Service, options: Listing): Promise<number> {
+export async function listSwarms(service: FailoverClient, options: Listing): Promise<number> {
   const { filter = '', sort, reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
   const order = sort === undefined ? ByOrder.ORDER_UNSPECIFIED : ByOrder[sort]
   const { head, row } = tableOf(process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY)
@@ -35,7 +35,7 @@ export async function listSwarms(service: Service, options: Listing): Promise<nu
   let pageToken = ''
   do {
     const pageSize = Math.min(MAX_PAGE_SIZE, limit - shown)
-    const page = await service.ask((client) =>
+    const page = await service.call((client) =>
       client.listSwarms({ filter, order, reverse, pageToken, pageSize }),
     )
     if (!started && !json) await print(`${head}\n`)
@@ -61,20 +61,20 @@ async function print(text: string): Promise<void> {
 }
 
 /** Watches the swarm list until `signal` aborts. Rejects with `CallError`. */
-export async function watchList(service: Service, options: Listing, signal: AbortSignal): Promise<number> {
+export async function watchList(service: FailoverClient, options: Listing, signal: AbortSignal): Promise<number> {
   const { filter = '', sort = 'size', reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
-  const seen = watch(service, { filter }, signal)
-  if (json || !process.stdout.isTTY) return await printChanges(seen)
+  const events = watch(service, { filter }, signal)
+  if (json || !process.stdout.isTTY) return await printChanges(events)
   return await drawSwarms(
-    seen,
+    events,
     () => service.url,
-    (watched, columns, rows) => {
+    (state, columns, rows) => {
       const { head, row } = tableOf(columns)
-      const swarms = watched.top(sort, reverse, Math.min(limit, rows - 2))
+      const swarms = state.top(sort, reverse, Math.min(limit, rows - 2))
       return [
         head,
         ...swarms.map(row),
-        truncateToColumns(countsOf(swarms.length, watched.swarms.size, filter), columns),
+        truncateToColumns(countsOf(swarms.length, state.swarms.size, filter), columns),
       ]
     },
   )

@@ -6,13 +6,13 @@ import { type Command, newCommand, UsageError, wholeNumber } from '@skep/cli/com
 import { complain } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
-import { addConnectionFlags, authenticatedService, connectionOptionsOf } from './connection-options.ts'
+import { addConnectionFlags, authenticatedClient, connectionOptionsOf } from './connection-options.ts'
 import { type Listing, listSwarms, ORDERS, watchList } from './list.ts'
 import { CallError } from './api-client.ts'
 import { showSwarm } from './show.ts'
 
 /** Subcommands and flags for shell completion. */
-export const SWARMS_WORDS = [
+export const SWARMS_COMPLETIONS = [
   ...['list', 'show', '--json', '--watch', '--filter', '--sort', '--reverse', '--limit'],
   ...['--http', '--token-file', '--data-dir'],
 ]
@@ -59,7 +59,7 @@ const commandOf = (program: Command, name: string, summary: string): Command =>
     .showSuggestionAfterError(true)
     .allowExcessArguments(false)
 
-type Run = (service: Awaited<ReturnType<typeof authenticatedService>>, signal: AbortSignal) => Promise<number>
+type Run = (service: Awaited<ReturnType<typeof authenticatedClient>>, signal: AbortSignal) => Promise<number>
 
 async function run(command: Command, call: Run): Promise<number> {
   const connection = connectionOptionsOf(command, process.env)
@@ -67,7 +67,7 @@ async function run(command: Command, call: Run): Promise<number> {
     // Only `--watch` needs to handle signals for a clean exit.
     const { signal } = new AbortController()
     return await call(
-      await authenticatedService(connection, 'read'),
+      await authenticatedClient(connection, 'read'),
       command.opts().watch ? catchSignals().startupSignal : signal,
     )
   } catch (error) {

@@ -48,7 +48,7 @@ test('the publish result distinguishes new, repeated and conflicting publication
     publishedText(
       sent,
       create(PublishResponseSchema, { publication: { ...sent, name }, known, externalAddress: '192.0.2.1' }),
-    ).what
+    ).summary
   assert.match(
     text(sent.name, false),
     /^Published: a gnp\.iso\n {2}5\.0 GiB in 2 files, pieces of 256\.0 KiB$/,

@@ -65,11 +65,11 @@ export const formatMetadata = (
 export function publishedText(
   request: PublishInit,
   { publication, known, ...counts }: PublishResponse,
-): { readonly what: string; readonly swarm: string; readonly seeder: string } {
+): { readonly summary: string; readonly swarm: string; readonly seeder: string } {
   const registered = publication!
   const { seeders, leechers, completed, externalAddress } = counts
   const file = `${sanitizeForTerminal(request.name)}, ${formatMetadata(request)}`
-  const what = matchesPublication(request, registered)
+  const summary = matchesPublication(request, registered)
     ? [
         `${known ? 'Already published' : 'Published'}: ${sanitizeForTerminal(registered.name)}`,
         `  ${formatMetadata(registered)}`,
@@ -79,7 +79,7 @@ export function publishedText(
         `  This file has ${file}; to overwrite, use --replace with the cluster's network key`,
       ]
   return {
-    what: what.join('\n'),
+    summary: summary.join('\n'),
     swarm: `  info-hash ${hex(request.infoHash)}: ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, completed ${counted(completed, 'time')}`,
     seeder: `  Registered as a seeder at ${externalAddress} port ${request.port}`,
   }

@@ -58,13 +58,13 @@ export function tableOf(columns: number): {
 
 /** Formats all details of one swarm. */
 export function swarmText(swarm: ListedSwarm, peers: SwarmPeers | undefined): string {
-  const { publication: facts, infoHash, seeders, leechers, completed } = swarm
+  const { publication: metadata, infoHash, seeders, leechers, completed } = swarm
   const published =
-    facts === undefined
+    metadata === undefined
       ? ['Unpublished torrent (name unknown)']
       : [
-          sanitizeForTerminal(facts.name),
-          `  ${formatMetadata(facts)}, published ${age(facts.ageSeconds)} ago`,
+          sanitizeForTerminal(metadata.name),
+          `  ${formatMetadata(metadata)}, published ${age(metadata.ageSeconds)} ago`,
         ]
   return [
     ...published,

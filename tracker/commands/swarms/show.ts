@@ -9,59 +9,59 @@ import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { printChanges } from './changes.ts'
 import { swarmText } from './rows.ts'
 import { drawSwarms } from './screen.ts'
-import { CallError, type Service } from './api-client.ts'
+import { CallError, type FailoverClient } from './api-client.ts'
 import { hex, peerJson, swarmJson } from './json.ts'
 import { watch } from './watch.ts'
-import { Watched } from './swarm-state.ts'
+import { SwarmState } from './swarm-state.ts'
 
 /** Maximum number of matches examined when resolving a prefix. */
 const MAX_PREFIX_MATCHES = 100
 
 /** Prints the swarm and returns the exit code. Rejects with `CallError`. */
 export async function showSwarm(
-  service: Service,
+  service: FailoverClient,
   entry: string,
   { json, watch: live }: { readonly json?: true; readonly watch?: true },
   signal: AbortSignal,
 ): Promise<number> {
   const digits = readInfoHash(entry) ?? (await resolvePrefix(service, entry))
-  const seen = watch(
+  const events = watch(
     service,
     { infoHashes: [Uint8Array.from(Buffer.from(digits, 'hex'))], peers: true },
     signal,
   )
-  if (live && (json || !process.stdout.isTTY)) return await printChanges(seen)
+  if (live && (json || !process.stdout.isTTY)) return await printChanges(events)
   if (live)
     return await drawSwarms(
-      seen,
+      events,
       () => service.url,
-      (watched, columns) => {
-        const swarm = watched.swarms.get(digits)
-        const text = swarm === undefined ? `No swarm ${digits}` : swarmText(swarm, watched.peers.get(digits))
+      (state, columns) => {
+        const swarm = state.swarms.get(digits)
+        const text = swarm === undefined ? `No swarm ${digits}` : swarmText(swarm, state.peers.get(digits))
         return text.split('\n').map((line) => truncateToColumns(line, columns))
       },
     )
-  const watched = new Watched()
-  for await (const one of seen) {
-    if (one.kind === 'lost') throw new CallError(one.why, FAILURE, Code.Unavailable)
-    if (watched.take(one.message)) break
+  const state = new SwarmState()
+  for await (const item of events) {
+    if (item.kind === 'disconnected') throw new CallError(item.reason, FAILURE, Code.Unavailable)
+    if (state.apply(item.message)) break
   }
-  const swarm = watched.swarms.get(digits)
+  const swarm = state.swarms.get(digits)
   if (swarm === undefined) throw new CallError(`there is no swarm ${digits}`, FAILURE, Code.NotFound)
-  const of = watched.peers.get(digits)
-  const whole = { ...swarmJson(swarm), peers: of?.peers.map(peerJson) ?? [], moreCount: of?.moreCount ?? 0 }
-  process.stdout.write(`${json ? JSON.stringify(whole, null, 2) : swarmText(swarm, of)}\n`)
+  const swarmPeers = state.peers.get(digits)
+  const details = { ...swarmJson(swarm), peers: swarmPeers?.peers.map(peerJson) ?? [], moreCount: swarmPeers?.moreCount ?? 0 }
+  process.stdout.write(`${json ? JSON.stringify(details, null, 2) : swarmText(swarm, swarmPeers)}\n`)
   return OK
 }
 
 /** Resolves a prefix, as shown in narrow tables, to the single info hash that starts with it. */
-async function resolvePrefix(service: Service, prefix: string): Promise<string> {
+async function resolvePrefix(service: FailoverClient, prefix: string): Promise<string> {
   const filter = prefix.toLowerCase()
   if (!/^[0-9a-f]{4,39}$/.test(filter))
     throw new UsageError(
       `"${prefix}" is not an info-hash: expected 40 hex digits, a prefix of at least 4, or a magnet link`,
     )
-  const { swarms } = await service.ask((client) =>
+  const { swarms } = await service.call((client) =>
     client.listSwarms({ filter, pageSize: MAX_PREFIX_MATCHES }),
   )
   const found = swarms.map(({ infoHash }) => hex(infoHash)).filter((digits) => digits.startsWith(filter))

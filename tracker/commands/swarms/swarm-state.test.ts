@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { WatchSwarmsResponseSchema } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { changesOf } from './changes.ts'
-import { Watched } from './swarm-state.ts'
+import { SwarmState } from './swarm-state.ts'
 
 const hash = (n: number) => new Uint8Array(20).fill(n)
 const swarm = (n: number, seeders: number, name?: string, ageSeconds = 0n) => ({
@@ -16,25 +16,25 @@ const message = (init: MessageInitShape<typeof WatchSwarmsResponseSchema>) =>
   create(WatchSwarmsResponseSchema, init)
 
 test('messages accumulate into the state, which is complete only when `more` is false', () => {
-  const watched = new Watched()
-  const seen = () => watched.top('seeders', false, 10).map(({ infoHash, seeders }) => [infoHash[0], seeders])
-  assert.equal(watched.take(message({ reset: true, more: true, swarms: [swarm(1, 1)] })), false)
-  assert.equal(watched.take(message({ swarms: [swarm(2, 5)], peers: [{ infoHash: hash(2) }] })), true)
-  assert.deepEqual(seen(), [
+  const state = new SwarmState()
+  const events = () => state.top('seeders', false, 10).map(({ infoHash, seeders }) => [infoHash[0], seeders])
+  assert.equal(state.apply(message({ reset: true, more: true, swarms: [swarm(1, 1)] })), false)
+  assert.equal(state.apply(message({ swarms: [swarm(2, 5)], peers: [{ infoHash: hash(2) }] })), true)
+  assert.deepEqual(events(), [
     [2, 5],
     [1, 1],
   ])
-  watched.take(message({ swarms: [swarm(1, 9)], gone: [hash(1), hash(2)] }))
-  assert.deepEqual([seen(), watched.peers.size], [[[1, 9]], 0])
-  watched.take(message({ reset: true, swarms: [swarm(3, 0)] }))
-  assert.deepEqual(seen(), [[3, 0]])
+  state.apply(message({ swarms: [swarm(1, 9)], gone: [hash(1), hash(2)] }))
+  assert.deepEqual([events(), state.peers.size], [[[1, 9]], 0])
+  state.apply(message({ reset: true, swarms: [swarm(3, 0)] }))
+  assert.deepEqual(events(), [[3, 0]])
 })
 
 test('sorting matches the tracker, with unpublished swarms last by name and age', () => {
-  const watched = new Watched()
-  watched.take(message({ swarms: [swarm(1, 1), swarm(2, 2, 'b', 5n), swarm(3, 3, 'A', 9n)] }))
+  const state = new SwarmState()
+  state.apply(message({ swarms: [swarm(1, 1), swarm(2, 2, 'b', 5n), swarm(3, 3, 'A', 9n)] }))
   const by = (order: 'name' | 'age' | 'size', reverse = false) =>
-    watched.top(order, reverse, 10).map(({ infoHash }) => infoHash[0])
+    state.top(order, reverse, 10).map(({ infoHash }) => infoHash[0])
   assert.deepEqual(
     [by('name'), by('age'), by('size'), by('size', true)],
     [
@@ -44,7 +44,7 @@ test('sorting matches the tracker, with unpublished swarms last by name and age'
       [1, 2, 3],
     ],
   )
-  assert.deepEqual(watched.top('name', false, -3), [])
+  assert.deepEqual(state.top('name', false, -3), [])
 })
 
 test('each change becomes a separate JSON object', () => {
@@ -53,8 +53,8 @@ test('each change becomes a separate JSON object', () => {
     ...{ reset: true, swarms: [swarm(1, 1, 'a\nb')], gone: [hash(2)] },
     peers: [{ infoHash: hash(1), peers: [peer], moreCount: 4 }],
   })
-  const [reset, gone, one, peers] = changesOf(init) as Record<string, unknown>[]
+  const [reset, gone, item, peers] = changesOf(init) as Record<string, unknown>[]
   assert.deepEqual([reset, gone], [{ change: 'reset' }, { change: 'gone', infoHash: '02'.repeat(20) }])
-  assert.deepEqual([one!.change, one!.name, one!.seeders], ['swarm', 'a\nb', 1])
+  assert.deepEqual([item!.change, item!.name, item!.seeders], ['swarm', 'a\nb', 1])
   assert.deepEqual([peers!.moreCount, (peers!.peers as { address: null }[])[0]!.address], [4, null])
 })

@@ -9,12 +9,12 @@ import { hex } from './json.ts'
 
 export type Order = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
 
-export class Watched {
+export class SwarmState {
   readonly swarms = new Map<string, ListedSwarm>()
   readonly peers = new Map<string, SwarmPeers>()
 
   /** Applies a message. Returns true if the state is now complete, and false if a continuation follows. */
-  take({ reset, more, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): boolean {
+  apply({ reset, more, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): boolean {
     if (reset) this.clear()
     // Apply removals first, because the same message may add a removed swarm again.
     for (const infoHash of gone) {
@@ -22,7 +22,7 @@ export class Watched {
       this.peers.delete(hex(infoHash))
     }
     for (const swarm of swarms) this.swarms.set(hex(swarm.infoHash), swarm)
-    for (const of of peers) this.peers.set(hex(of.infoHash), of)
+    for (const swarmPeers of peers) this.peers.set(hex(swarmPeers.infoHash), swarmPeers)
     return !more
   }
 

@@ -8,7 +8,7 @@ import type {
   WatchSwarmsRequestSchema,
   WatchSwarmsResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { CallError, type Service, type TrackerClient } from './api-client.ts'
+import { CallError, type FailoverClient, type TrackerClient } from './api-client.ts'
 
 /** Reconnect backoff, which doubles from the initial to the maximum delay. */
 const INITIAL_BACKOFF_MS = 500
@@ -17,22 +17,22 @@ const MAX_BACKOFF_MS = 5000
 export type SwarmWatchEvent =
   | { readonly kind: 'message'; readonly message: WatchSwarmsResponse }
   /** The stream broke or could not be opened, and will be retried. */
-  | { readonly kind: 'lost'; readonly why: string }
+  | { readonly kind: 'disconnected'; readonly reason: string }
 
 /**
  * Yields events until `signal` aborts. Rejects with `CallError` if the error is permanent or the tracker
  * never responded.
  */
 export async function* watch(
-  service: Service,
+  service: FailoverClient,
   request: MessageInitShape<typeof WatchSwarmsRequestSchema>,
   signal: AbortSignal,
 ): AsyncGenerator<SwarmWatchEvent> {
   let responded = false
   for (let wait = INITIAL_BACKOFF_MS; !signal.aborted; wait = Math.min(wait * 2, MAX_BACKOFF_MS)) {
     try {
-      const open = (client: TrackerClient, ends: AbortSignal) =>
-        client.watchSwarms(request, { signal: ends, timeoutMs: 0 })
+      const open = (client: TrackerClient, streamSignal: AbortSignal) =>
+        client.watchSwarms(request, { signal: streamSignal, timeoutMs: 0 })
       for await (const message of service.stream(open, signal)) {
         responded = true
         wait = INITIAL_BACKOFF_MS
@@ -41,7 +41,7 @@ export async function* watch(
     } catch (error) {
       if (signal.aborted) return
       if (!(error instanceof CallError) || !responded || !isTransient(error)) throw error
-      yield { kind: 'lost', why: error.message }
+      yield { kind: 'disconnected', reason: error.message }
     }
     // A clean end is normal: streams have a limited lifetime, and a stopping replica closes them.
     await sleep(wait, undefined, { signal }).catch(() => {})

@@ -17,7 +17,7 @@ import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
 import { ADMITTED, INVALID, MISSING, PASSKEY_PEER_LIMIT, WRONG_TORRENT } from './rejections.ts'
 import { NO_CREDENTIAL, PASSKEY, type PresentedCredential } from './presented-credential.ts'
-import { Signatures } from './signatures.ts'
+import { SignatureVerifier } from './signatures.ts'
 
 /** The low 16 bits of a credential number are its slot in the table. */
 const SLOTS = 0x10000
@@ -27,19 +27,19 @@ const SLOTS = 0x10000
  */
 const CACHE_ENTRY_WORDS = 10
 
-export class Gate {
+export class Authenticator {
   /**
    * After a result of ADMITTED, the number of the credential that the request is accounted to, or 0 for none.
    */
-  number = 0
+  credentialNumber = 0
   private readonly store: Store
   private readonly lookup: CredentialLookup
-  private readonly signatures: Signatures
+  private readonly signatures: SignatureVerifier
   /**
    * MAC cache, indexed by slot and allocated on first use. One extra entry holds random MACs, against which
    * unknown passkeys are compared.
    */
-  private known = new Int32Array(0)
+  private macCache = new Int32Array(0)
   private readonly now: () => number
   private nowSeconds = 0
 
@@ -48,7 +48,7 @@ export class Gate {
     this.store = store
     this.now = now
     this.lookup = new CredentialLookup(store)
-    this.signatures = new Signatures(store, this.lookup)
+    this.signatures = new SignatureVerifier(store, this.lookup)
     this.refresh()
   }
 
@@ -63,21 +63,21 @@ export class Gate {
   }
 
   private allocateCache(): void {
-    this.known = new Int32Array((SLOTS + 1) * CACHE_ENTRY_WORDS)
-    randomFillSync(this.known, SLOTS * CACHE_ENTRY_WORDS)
+    this.macCache = new Int32Array((SLOTS + 1) * CACHE_ENTRY_WORDS)
+    randomFillSync(this.macCache, SLOTS * CACHE_ENTRY_WORDS)
   }
 
   /**
    * Authenticates a request for `count` torrents whose info_hashes are at words[at..]. Returns ADMITTED or a
    * rejection code (rejections.ts).
    */
-  judge(credential: PresentedCredential, words: Int32Array, at: number, count = 1): number {
-    this.number = 0
+  authenticate(credential: PresentedCredential, words: Int32Array, at: number, count = 1): number {
+    this.credentialNumber = 0
     if (credential.kind === NO_CREDENTIAL) return this.mode === PASSKEYS_REQUIRED ? MISSING : ADMITTED
     if (credential.kind === PASSKEY) return this.checkPasskey(credential, words, at, count)
-    const refusal = this.signatures.judge(credential, this.nowSeconds)
-    if (refusal === ADMITTED) this.number = credential.number
-    return refusal
+    const result = this.signatures.verify(credential, this.nowSeconds)
+    if (result === ADMITTED) this.credentialNumber = credential.number
+    return result
   }
 
   private checkPasskey(
@@ -86,20 +86,20 @@ export class Gate {
     at: number,
     count: number,
   ): number {
-    if (this.known.length === 0) this.allocateCache()
-    const { lookup: look, known } = this
-    const found = look.find(number) && look.kind === PASSKEY_RECORD
+    if (this.macCache.length === 0) this.allocateCache()
+    const { lookup: lookup, macCache } = this
+    const found = lookup.find(number) && lookup.kind === PASSKEY_RECORD
     const k = found ? this.cacheOffset(number) : SLOTS * CACHE_ENTRY_WORDS
     let now = 0
     let before = 0
     for (let i = 0; i < 4; i++) {
-      now |= known[k + 2 + i]! ^ mac[i]!
-      before |= known[k + 6 + i]! ^ mac[i]!
+      now |= macCache[k + 2 + i]! ^ mac[i]!
+      before |= macCache[k + 6 + i]! ^ mac[i]!
     }
     if (now !== 0 && before !== 0) return INVALID
-    if (look.expirySeconds !== 0 && look.expirySeconds <= this.nowSeconds) return INVALID
-    if (!look.allTorrents && !this.matchesTorrent(words, at, count)) return WRONG_TORRENT
-    this.number = number
+    if (lookup.expirySeconds !== 0 && lookup.expirySeconds <= this.nowSeconds) return INVALID
+    if (!lookup.allTorrents && !this.matchesTorrent(words, at, count)) return WRONG_TORRENT
+    this.credentialNumber = number
     return ADMITTED
   }
 
@@ -114,28 +114,28 @@ export class Gate {
    * Returns the cache offset of the passkey that was just looked up, and refreshes the entry if it is stale.
    */
   private cacheOffset(number: number): number {
-    const { known, store } = this
+    const { macCache, store } = this
     const k = (number % SLOTS) * CACHE_ENTRY_WORDS
     const revision = credentialsRevision(store)
-    if (known[k] !== revision || known[k + 1] !== (number | 0)) this.cacheMacs(k, number, revision)
+    if (macCache[k] !== revision || macCache[k + 1] !== (number | 0)) this.cacheMacs(k, number, revision)
     return k
   }
 
   private cacheMacs(k: number, number: number, revision: number): void {
-    const { known, lookup: look } = this
+    const { macCache, lookup: lookup } = this
     const { generation, passkeyKey, previousPasskeyKey } = credentialKeys(this.store)
-    const { expirySeconds } = look
-    const infoHash = look.allTorrents ? null : new Uint8Array(look.infoHash.slice().buffer)
+    const { expirySeconds } = lookup
+    const infoHash = lookup.allTorrents ? null : new Uint8Array(lookup.infoHash.slice().buffer)
     for (const [i, key] of [passkeyKey, previousPasskeyKey].entries()) {
       const code = k + 2 + i * 4
-      if (key === null) randomFillSync(known, code, 4)
+      if (key === null) randomFillSync(macCache, code, 4)
       else {
         const mac = passkeyMac({ key, generation: generation - i, number, expirySeconds, infoHash })
-        known.set(new Int32Array(Uint8Array.from(mac).buffer), code)
+        macCache.set(new Int32Array(Uint8Array.from(mac).buffer), code)
       }
     }
-    known[k] = revision
-    known[k + 1] = number
+    macCache[k] = revision
+    macCache[k + 1] = number
   }
 
   /**
@@ -143,12 +143,12 @@ export class Gate {
    * peer is in the table. Returns a rejection code if the state machine did not store the peer because of a
    * passkey rule, and ADMITTED otherwise.
    */
-  afterwards(words: Int32Array, at: number, known: boolean): number {
+  checkAfterCommit(words: Int32Array, at: number, known: boolean): number {
     const word0 = words[at]!
     if (known || (word0 & KIND_MASK) === LEAVE) return ADMITTED
     if ((word0 & HAS_PASSKEY) === 0) return this.mode === PASSKEYS_REQUIRED ? MISSING : ADMITTED
-    const { lookup: look } = this
-    if (!look.find(words[at + WORD_PASSKEY]!)) return INVALID
-    return look.maxPeers !== 0 && look.peers >= look.maxPeers ? PASSKEY_PEER_LIMIT : ADMITTED
+    const { lookup: lookup } = this
+    if (!lookup.find(words[at + WORD_PASSKEY]!)) return INVALID
+    return lookup.maxPeers !== 0 && lookup.peers >= lookup.maxPeers ? PASSKEY_PEER_LIMIT : ADMITTED
   }
 }

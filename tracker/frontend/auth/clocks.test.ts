@@ -9,7 +9,7 @@ import { credentialKeys, credentialNamed } from '../../swarm/credentials/credent
 import { addEntry, revokeEntry } from '../../swarm/credentials/credential-entry.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { LocalReplica } from '../http/local-replica.case.ts'
-import { Gate } from './authenticator.ts'
+import { Authenticator } from './authenticator.ts'
 import { encodePasskey, keySecret } from './passkey.ts'
 import { PresentedCredential } from './presented-credential.ts'
 import { ADMITTED, CLOCK_SKEW, INVALID } from './rejections.ts'
@@ -45,16 +45,16 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
   const key = { name: 'agent', number, secret: keySecret(credentialKeys(store).clientSecret!, number) }
 
   const resultsAt = (clock: number) => {
-    const gate = new Gate(store, () => clock * 1000)
+    const authenticator = new Authenticator(store, () => clock * 1000)
     const checkPasskey = (text: string): number => {
-      const shown = new PresentedCredential()
-      shown.passkeyIn(text, 0, text.length)
-      return gate.judge(shown, HASH, 0)
+      const credential = new PresentedCredential()
+      credential.parsePasskeyText(text, 0, text.length)
+      return authenticator.authenticate(credential, HASH, 0)
     }
     const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds: NOW, nonce }).slice(10)
     const signed = new PresentedCredential()
-    signed.signedQuery('/announce', query, 0, query.length)
-    return [...Object.values(passkeys).map(checkPasskey), gate.judge(signed, HASH, 0)]
+    signed.parseSignedQuery('/announce', query, 0, query.length)
+    return [...Object.values(passkeys).map(checkPasskey), authenticator.authenticate(signed, HASH, 0)]
   }
   assert.deepEqual(resultsAt(NOW), [ADMITTED, INVALID, INVALID, INVALID, INVALID, ADMITTED])
   assert.deepEqual(resultsAt(NOW - HOUR), [ADMITTED, ADMITTED, INVALID, INVALID, INVALID, CLOCK_SKEW])

@@ -21,7 +21,7 @@ const KEY: ClientKey = { name: 'a', number: 65_541, secret: keySecret(FIELDS.key
 function readUrl(url: string, announce = new Uint8Array(98)): PresentedCredential {
   const credential = new PresentedCredential()
   const bytes = Buffer.from(`${url}behind it`, 'latin1')
-  credential.urlData(bytes, url.length, announce, 0, announce.length)
+  credential.parseUrlData(bytes, url.length, announce, 0, announce.length)
   return credential
 }
 
@@ -78,7 +78,7 @@ test('parses signatures and the signed data from UDP URL data and HTTP queries',
   const signing = { hmac, atSeconds: 1_800_000_000, nonce: 'abcdefghij_-mnop' }
   const query = signedTarget(KEY, '/announce?port=1', signing).slice('/announce?'.length)
   const http = new PresentedCredential()
-  http.signedQuery('/announce', query, 0, query.length)
+  http.parseSignedQuery('/announce', query, 0, query.length)
   assert.deepEqual([http.kind, http.number, http.atSeconds], [SIGNATURE, KEY.number, signing.atSeconds])
   assert.deepEqual(Buffer.from(http.mac.buffer), Buffer.from(hmac(KEY.secret, http.data)).subarray(0, 16))
   // The last case uses a non-ASCII character with the same low byte as the original.
@@ -90,7 +90,7 @@ test('parses signatures and the signed data from UDP URL data and HTTP queries',
     `\u0170${query.slice(1)}`,
   ]
   for (const broken of others)
-    http.signedQuery('/announce', broken, 0, broken.length) ??
+    http.parseSignedQuery('/announce', broken, 0, broken.length) ??
       assert.equal(http.kind, MALFORMED_CREDENTIAL, broken)
   for (const url of ['?k=', '?k=1', '?k=1.', `?k=99999999999.${'A'.repeat(22)}`, `?k=x.${'A'.repeat(22)}`])
     assert.equal(readUrl(url).kind, MALFORMED_CREDENTIAL, url)

@@ -49,7 +49,7 @@ export class PresentedCredential {
   }
 
   /** Parses the passkey in text[from..end). Each character stands for one byte. */
-  passkeyIn(text: string, from: number, end: number): void {
+  parsePasskeyText(text: string, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
     if (end - from !== PASSKEY_LENGTH) return
     for (let i = 0; i < PASSKEY_LENGTH; i++) this.codes[i] = Math.min(255, text.charCodeAt(from + i))
@@ -69,7 +69,7 @@ export class PresentedCredential {
    * Parses BEP 41 URL data (path and query) in url[0..end). Accepts `/t/PASSKEY/...`, `?t=PASSKEY` and
    * `?k=NUMBER.SIGNATURE`. A signature covers `length` bytes of `announce`, starting at `from`.
    */
-  urlData(url: Uint8Array, end: number, announce: Uint8Array, from: number, length: number): void {
+  parseUrlData(url: Uint8Array, end: number, announce: Uint8Array, from: number, length: number): void {
     this.kind = NO_CREDENTIAL
     if (url[0] === SLASH && url[1] === T && url[2] === SLASH && end > 3) {
       let slash = 3
@@ -105,7 +105,7 @@ export class PresentedCredential {
     }
     if (end - at - 1 !== SIGNATURE_LENGTH || number > 0xffffffff) return
     if (!decode(codes, at + 1, this.macBytes, SIGNATURE_BYTES)) return
-    this.signed(number, 0, '')
+    this.setSignature(number, 0, '')
   }
 
   /**
@@ -114,21 +114,21 @@ export class PresentedCredential {
    * ASCII, as RFC 9112 requires of a request target, so that two different strings cannot map to the same
    * signed bytes.
    */
-  signedQuery(path: string, text: string, from: number, end: number): void {
+  parseSignedQuery(path: string, text: string, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
     const query = text.slice(from, end)
     const [tail, number, at, nonce, mac] = SIGNED.exec(query) ?? []
     if (tail === undefined || !VISIBLE_ASCII.test(query) || !this.readMac(mac!)) return
-    this.signed(Number(number), Number(at), nonce!)
+    this.setSignature(Number(number), Number(at), nonce!)
     this.data = Buffer.from(`${path}?${query.slice(0, -SIGNATURE_LENGTH - '&mac='.length)}`, 'latin1')
   }
 
   /** Parses a signed RPC from its raw header values and raw body. */
-  signedCall({ number, at, nonce, mac, path, body }: SignedCall): void {
+  parseSignedCall({ number, at, nonce, mac, path, body }: SignedCall): void {
     this.kind = MALFORMED_CREDENTIAL
     if (!/^\d{1,10}$/.test(number) || !/^\d{1,11}$/.test(at) || !NONCE.test(nonce) || !this.readMac(mac))
       return
-    this.signed(Number(number), Number(at), nonce)
+    this.setSignature(Number(number), Number(at), nonce)
     this.data = callData(path, Number(at), nonce, body)
   }
 
@@ -139,7 +139,7 @@ export class PresentedCredential {
     )
   }
 
-  private signed(number: number, atSeconds: number, nonce: string): void {
+  private setSignature(number: number, atSeconds: number, nonce: string): void {
     this.kind = SIGNATURE
     this.number = number
     this.atSeconds = atSeconds

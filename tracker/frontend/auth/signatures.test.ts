@@ -19,7 +19,7 @@ import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica } from '../http/local-replica.case.ts'
 import { packetBench } from '../udp/fuzz.case.case.ts'
-import { Gate } from './authenticator.ts'
+import { Authenticator } from './authenticator.ts'
 import { keySecret } from './passkey.ts'
 import { PresentedCredential } from './presented-credential.ts'
 import {
@@ -32,7 +32,7 @@ import {
   REPLAYED,
   TOO_MANY_SIGNED,
 } from './rejections.ts'
-import { Signatures } from './signatures.ts'
+import { SignatureVerifier } from './signatures.ts'
 
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 const HASH = new Uint8Array(20).fill(1)
@@ -116,40 +116,40 @@ test('accepts two minutes of clock skew and remembers a nonce for as long as it 
   const key = addClientKey(replica, 'agent')
   const hour = 3600
   let now = 1_800_000_000
-  const gate = new Gate(replica.store, () => now * 1000)
+  const authenticator = new Authenticator(replica.store, () => now * 1000)
   const words = new Int32Array(HASH.buffer)
-  const judge = (n: number, atSeconds: number): number => {
+  const authenticate = (n: number, atSeconds: number): number => {
     const credential = new PresentedCredential()
     const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds, nonce: nonce(n) }).slice(10)
-    credential.signedQuery('/announce', query, 0, query.length)
-    gate.refresh()
-    return gate.judge(credential, words, 0)
+    credential.parseSignedQuery('/announce', query, 0, query.length)
+    authenticator.refresh()
+    return authenticator.authenticate(credential, words, 0)
   }
-  assert.deepEqual([judge(1, now - 120), judge(2, now + 120)], [ADMITTED, ADMITTED])
-  assert.deepEqual([judge(3, now - 121), judge(4, now + hour)], [CLOCK_SKEW, CLOCK_SKEW])
+  assert.deepEqual([authenticate(1, now - 120), authenticate(2, now + 120)], [ADMITTED, ADMITTED])
+  assert.deepEqual([authenticate(3, now - 121), authenticate(4, now + hour)], [CLOCK_SKEW, CLOCK_SKEW])
   now += 239
-  assert.equal(judge(2, now - 119), REPLAYED, 'the nonce is remembered while its timestamp is valid')
+  assert.equal(authenticate(2, now - 119), REPLAYED, 'the nonce is remembered while its timestamp is valid')
   now += 2
-  assert.equal(judge(2, now), ADMITTED)
+  assert.equal(authenticate(2, now), ADMITTED)
 })
 
 test('one key cannot fill the nonce cache and lock out other keys', (t) => {
   const replica = new LocalReplica()
   t.after(() => replica.stop())
   const keys = ['greedy', 'modest'].map((name) => addClientKey(replica, name))
-  const signatures = new Signatures(replica.store, new CredentialLookup(replica.store), 8)
+  const signatures = new SignatureVerifier(replica.store, new CredentialLookup(replica.store), 8)
   const now = 1_800_000_000
   let n = 0
-  const judge = (key: ClientKey, atSeconds: number): number => {
+  const authenticate = (key: ClientKey, atSeconds: number): number => {
     const credential = new PresentedCredential()
     const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds, nonce: nonce(n++) }).slice(10)
-    credential.signedQuery('/announce', query, 0, query.length)
-    return signatures.judge(credential, atSeconds)
+    credential.parseSignedQuery('/announce', query, 0, query.length)
+    return signatures.verify(credential, atSeconds)
   }
   const [greedy, modest] = keys as [ClientKey, ClientKey]
   assert.deepEqual(
-    [greedy, greedy, greedy, modest, modest].map((key) => judge(key, now)),
+    [greedy, greedy, greedy, modest, modest].map((key) => authenticate(key, now)),
     [ADMITTED, ADMITTED, TOO_MANY_SIGNED, ADMITTED, ADMITTED],
   )
-  assert.equal(judge(greedy, now + 241), ADMITTED, 'the key is accepted again once its nonces expire')
+  assert.equal(authenticate(greedy, now + 241), ADMITTED, 'the key is accepted again once its nonces expire')
 })

@@ -25,7 +25,7 @@ const MAX_NONCES = 262_144
 /** One key may use at most 1/KEY_SHARE_DIVISOR of the nonce cache. */
 const KEY_SHARE_DIVISOR = 4
 
-export class Signatures {
+export class SignatureVerifier {
   private readonly store: Store
   private readonly lookup: CredentialLookup
   private secrets = new Map<number, Buffer>()
@@ -44,12 +44,12 @@ export class Signatures {
   }
 
   /** Verifies a signature. Returns ADMITTED or a rejection code (rejections.ts). */
-  judge({ kind, number, mac, data, atSeconds, nonce }: PresentedCredential, nowSeconds: number): number {
-    const { lookup: look } = this
+  verify({ kind, number, mac, data, atSeconds, nonce }: PresentedCredential, nowSeconds: number): number {
+    const { lookup: lookup } = this
     if (kind !== SIGNATURE) return INVALID
     if (nonce !== '' && Math.abs(nowSeconds - atSeconds) > SIGNED_WINDOW_SECONDS) return CLOCK_SKEW
-    if (!look.find(number) || look.kind !== KEY_RECORD) return BAD_SIGNATURE
-    if (look.expirySeconds !== 0 && look.expirySeconds <= nowSeconds) return BAD_SIGNATURE
+    if (!lookup.find(number) || lookup.kind !== KEY_RECORD) return BAD_SIGNATURE
+    if (lookup.expirySeconds !== 0 && lookup.expirySeconds <= nowSeconds) return BAD_SIGNATURE
     const secret = this.secretOf(number)
     if (secret === null) return BAD_SIGNATURE
     const code = createHmac('sha256', secret).update(data).digest().subarray(0, MAC_BYTES)
@@ -61,8 +61,8 @@ export class Signatures {
     const revision = credentialsRevision(this.store)
     if (revision !== this.revision || this.secrets.size >= MAX_CACHED_SECRETS) this.secrets = new Map()
     this.revision = revision
-    const known = this.secrets.get(number)
-    if (known !== undefined) return known
+    const cached = this.secrets.get(number)
+    if (cached !== undefined) return cached
     const { clientSecret: secret } = credentialKeys(this.store)
     if (secret === null) return null
     const derived = keySecret(secret, number)
@@ -71,7 +71,7 @@ export class Signatures {
   }
 
   private remember(number: number, nonce: string, nowSeconds: number): number {
-    const { nonces, maxNonces: noncesMost } = this
+    const { nonces, maxNonces: maxNonces } = this
     for (const [old, untilSeconds] of nonces) {
       if (untilSeconds >= nowSeconds) break
       nonces.delete(old)
@@ -80,7 +80,7 @@ export class Signatures {
     const nonceKey = `${number}.${nonce}`
     if (nonces.has(nonceKey)) return REPLAYED
     const own = this.counts.get(number) ?? 0
-    if (nonces.size >= noncesMost || own >= noncesMost / KEY_SHARE_DIVISOR) return TOO_MANY_SIGNED
+    if (nonces.size >= maxNonces || own >= maxNonces / KEY_SHARE_DIVISOR) return TOO_MANY_SIGNED
     // A request with the furthest allowed future timestamp stays valid for twice the window.
     nonces.set(nonceKey, nowSeconds + 2 * SIGNED_WINDOW_SECONDS)
     this.count(number, 1)

@@ -48,7 +48,7 @@ function issue({ replica }: TransportFixture): { readonly [name: string]: string
     replica.propose(addEntry({ kind: 'passkey', name, madeSeconds: 1, mark: 1, spare, ...more }))
     return passkeyOf(store, name)
   }
-  const gone = add('gone')
+  const retired = add('gone')
   replica.propose(rotateEntry({ key: new Uint8Array(32).fill(5) }))
   const before = add('before')
   const revoked = [add('revoked'), add('replaced')]
@@ -67,15 +67,15 @@ function issue({ replica }: TransportFixture): { readonly [name: string]: string
     forged: `${all.slice(0, 10)}${all[10] === 'A' ? 'B' : 'A'}${all.slice(11)}`,
     malformed: 'x',
     'signed with the previous key': before,
-    'signed with a retired key': gone,
+    'signed with a retired key': retired,
     two: add('two', { maxPeers: 2 }),
   }
 }
 
 const MODES = ['off', 'optional', 'required'] as const
 
-for (const [way, open] of Object.entries(TEST_TRANSPORTS)) {
-  test(`${way}: accepts or rejects each passkey in each mode, and stores only accepted peers`, async (t) => {
+for (const [transport, open] of Object.entries(TEST_TRANSPORTS)) {
+  test(`${transport}: accepts or rejects each passkey in each mode, and stores only accepted peers`, async (t) => {
     let n = 0
     for (const mode of MODES) {
       // Use a new tracker per mode. A stricter mode would evict WebSocket peers of the previous mode at an
@@ -90,16 +90,16 @@ for (const [way, open] of Object.entries(TEST_TRANSPORTS)) {
         if (wanted === '') stored++
         assert.equal(await fixture.announce(client), wanted, `${mode}: ${name}`)
         assert.equal(fixture.replica.store.peerCount, stored, `${mode}: ${name}: stored peers`)
-        if (scrapesWithPasskeys(way))
+        if (scrapesWithPasskeys(transport))
           assert.equal(await fixture.scrape(client), wanted, `${mode}: ${name}: scrape`)
       }
-      if (scrapesWithPasskeys(way)) continue
+      if (scrapesWithPasskeys(transport)) continue
       const wanted = mode === 'required' ? AUTH_FAILURE_MESSAGES[MISSING_OVER_UDP] : ''
       assert.equal(await fixture.scrape({ n, infoHash: TORRENT, passkey: null }), wanted)
     }
   })
 
-  test(`${way}: enforces a passkey's peer limit and admits another peer after one stops`, async (t) => {
+  test(`${transport}: enforces a passkey's peer limit and admits another peer after one stops`, async (t) => {
     const fixture = await open(t)
     fixture.set({ passkeys: 'required' })
     const passkey = issue(fixture).two!

@@ -13,20 +13,20 @@ const MAX_REMOVALS = 65_536
 /** 32-bit words stored per torrent: 5 for the info hash and 4 for the listed values. */
 const WORDS = 9
 
-export type Gone = { readonly number: number; readonly hash: Uint8Array<ArrayBuffer> }
+export type Removal = { readonly number: number; readonly hash: Uint8Array<ArrayBuffer> }
 
-export class Changes {
+export class ChangeScanner {
   /** Number of scans so far. */
-  look = 0
+  scanCount = 0
   /** Upper bound on the torrent numbers in the last scan. */
   top = 0
   /** By torrent number, the scan in which its listed values last changed. 0 means that the slot is empty. */
-  at = new Uint32Array(0)
+  changedInScan = new Uint32Array(0)
   /** Total number of removals. The most recent ones are in `gone`. */
-  goneCount = 0
-  private gone: Gone[] = []
+  removalCount = 0
+  private removals: Removal[] = []
   private sequences = new Int32Array(0)
-  private seen = new Int32Array(0)
+  private lastValues = new Int32Array(0)
   private readonly store: Store
   private readonly row: SwarmRow
   private readonly maxRemovals: number
@@ -39,60 +39,60 @@ export class Changes {
   }
 
   /** Scans the table and records the changes since the previous scan. */
-  next(): void {
+  scan(): void {
     const { torrents, control } = this.store
     const top = control[C_TORRENT_TOP]!
-    this.look++
+    this.scanCount++
     if (top > this.sequences.length) this.grow(top)
     // The table may have shrunk after a snapshot was restored.
     for (let number = top; number < this.top; number++) this.recordRemoval(number)
     this.top = top
     const { sequences } = this
     for (let number = 0, k = T_SEQUENCE; number < top; number++, k += RECORD)
-      if (torrents[k] !== sequences[number]) this.changed(number)
+      if (torrents[k] !== sequences[number]) this.rescan(number)
   }
 
   private grow(top: number): void {
     const capacity = Math.max(1024, 2 ** Math.ceil(Math.log2(top)))
-    const [sequences, at, seen] = [
+    const [sequences, changedInScan, lastValues] = [
       new Int32Array(capacity),
       new Uint32Array(capacity),
       new Int32Array(capacity * WORDS),
     ]
     // -1 matches no sequence number, so all new slots are read.
     sequences.fill(-1).set(this.sequences)
-    at.set(this.at)
-    seen.set(this.seen)
-    Object.assign(this, { sequences, at, seen })
+    changedInScan.set(this.changedInScan)
+    lastValues.set(this.lastValues)
+    Object.assign(this, { sequences, changedInScan, lastValues })
   }
 
-  private changed(number: number): void {
-    const { row, seen } = this
+  private rescan(number: number): void {
+    const { row, lastValues } = this
     const exists = row.read(number * RECORD)
     if (row.busy) return
-    const same = exists && this.at[number] !== 0 && this.isOf(row, number)
+    const same = exists && this.changedInScan[number] !== 0 && this.isSameTorrent(row, number)
     if (!same) this.recordRemoval(number)
     this.sequences[number] = row.sequence
     if (!exists) return
     const o = number * WORDS
-    const figures = [
+    const values = [
       row.seeders,
       row.leechers,
       row.completed | 0,
       row.published ? publicationHash(row.publication) : 0,
     ]
-    if (same && figures.every((figure, i) => seen[o + 5 + i] === figure)) return
-    seen.set(row.hash, o)
-    seen.set(figures, o + 5)
-    this.at[number] = this.look
+    if (same && values.every((value, i) => lastValues[o + 5 + i] === value)) return
+    lastValues.set(row.hash, o)
+    lastValues.set(values, o + 5)
+    this.changedInScan[number] = this.scanCount
   }
 
   /**
    * True if the row is the torrent that the last scan saw under this number. The slot may have been reused
    * since.
    */
-  isOf({ hash }: SwarmRow, number: number): boolean {
-    for (let i = 0; i < 5; i++) if (this.seen[number * WORDS + i] !== hash[i]) return false
+  isSameTorrent({ hash }: SwarmRow, number: number): boolean {
+    for (let i = 0; i < 5; i++) if (this.lastValues[number * WORDS + i] !== hash[i]) return false
     return true
   }
 
@@ -100,32 +100,32 @@ export class Changes {
    * True if the row is unchanged since the last scan. Otherwise it may show a state that the next scan
    * misses.
    */
-  isLooked({ sequence }: SwarmRow, number: number): boolean {
+  isUnchanged({ sequence }: SwarmRow, number: number): boolean {
     return this.sequences[number] === sequence
   }
 
   /** Marks a torrent that could not be read as changed in the next scan too. */
-  again(number: number): void {
-    this.at[number] = this.look + 1
+  markForNextScan(number: number): void {
+    this.changedInScan[number] = this.scanCount + 1
   }
 
   /** Records the removal of the torrent in this slot, if any. */
   private recordRemoval(number: number): void {
-    if (this.at[number] === 0) return
-    this.at[number] = 0
+    if (this.changedInScan[number] === 0) return
+    this.changedInScan[number] = 0
     this.sequences[number] = -1
     const from = number * WORDS
-    const hash = new Uint8Array(this.seen.slice(from, from + 5).buffer)
-    this.gone.push({ number, hash })
-    this.goneCount++
+    const hash = new Uint8Array(this.lastValues.slice(from, from + 5).buffer)
+    this.removals.push({ number, hash })
+    this.removalCount++
     // Drop half at once to amortize the cost of shifting the array.
-    if (this.gone.length > this.maxRemovals) this.gone = this.gone.slice(this.maxRemovals >>> 1)
+    if (this.removals.length > this.maxRemovals) this.removals = this.removals.slice(this.maxRemovals >>> 1)
   }
 
   /** Returns the removals after the first `count`, oldest first, or null if some are no longer remembered. */
-  goneSince(count: number): readonly Gone[] | null {
-    const missing = this.goneCount - count
-    return missing > this.gone.length ? null : this.gone.slice(this.gone.length - missing)
+  removalsSince(count: number): readonly Removal[] | null {
+    const missing = this.removalCount - count
+    return missing > this.removals.length ? null : this.removals.slice(this.removals.length - missing)
   }
 }
 

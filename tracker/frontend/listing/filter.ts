@@ -4,20 +4,20 @@
 import { nameOf } from '../../swarm/table/publications.ts'
 import type { SwarmRow } from '../../swarm/queries/row.ts'
 
-export class Filter {
+export class SwarmFilter {
   readonly text: string
   /** The text if it can be an info hash prefix, otherwise ''. */
-  private readonly digits: string
+  private readonly hashPrefix: string
 
   constructor(text: string) {
     this.text = text.toLowerCase()
-    this.digits = /^[0-9a-f]{1,40}$/.test(this.text) ? this.text : ''
+    this.hashPrefix = /^[0-9a-f]{1,40}$/.test(this.text) ? this.text : ''
   }
 
-  has(row: SwarmRow): boolean {
-    const { text, digits } = this
+  matches(row: SwarmRow): boolean {
+    const { text, hashPrefix } = this
     if (text === '') return true
-    if (digits !== '' && hexOf(row.hash).startsWith(digits)) return true
+    if (hashPrefix !== '' && hexOf(row.hash).startsWith(hashPrefix)) return true
     return row.published && nameOf(row.publication).toLowerCase().includes(text)
   }
 }

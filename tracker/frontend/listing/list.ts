@@ -12,7 +12,7 @@ import type { SwarmRow } from '../../swarm/queries/row.ts'
 import { publicationOf } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { publicationMessage } from '../rpc/message-codec.ts'
-import { BadToken, type Pages } from './pages.ts'
+import { InvalidPageTokenError, type Paginator } from './pages.ts'
 
 const ORDERS = {
   [ListOrder.ORDER_UNSPECIFIED]: 'size',
@@ -27,24 +27,24 @@ const DEFAULT_PAGE_SIZE = 100
 /** Returns the requested page. Throws `ConnectError` for an invalid page token. */
 export function listSwarms(
   store: Store,
-  pages: Pages,
+  pages: Paginator,
   { pageSize, pageToken, filter, order, reverse }: ListSwarmsRequest,
 ): MessageInitShape<typeof ListSwarmsResponseSchema> {
   const query = { order: ORDERS[order as keyof typeof ORDERS], reverse, filter }
   try {
     const { rows, next, total } = pages.page(query, pageSize || DEFAULT_PAGE_SIZE, pageToken, (row) =>
-      listed(row, store.timeMs),
+      listedSwarmOf(row, store.timeMs),
     )
     return { swarms: [...rows], nextPageToken: next, totalCount: total }
   } catch (error) {
-    if (!(error instanceof BadToken)) throw error
+    if (!(error instanceof InvalidPageTokenError)) throw error
     const message = 'page_token does not match this filter and order; start again with an empty page_token'
     throw new ConnectError(message, Code.InvalidArgument)
   }
 }
 
 /** Converts a row to a message. `nowMs` is the cluster time. */
-export const listed = (row: SwarmRow, nowMs: number): MessageInitShape<typeof ListedSwarmSchema> => ({
+export const listedSwarmOf = (row: SwarmRow, nowMs: number): MessageInitShape<typeof ListedSwarmSchema> => ({
   infoHash: new Uint8Array(row.hash.buffer.slice(0)),
   ...{ seeders: row.seeders, leechers: row.leechers, completed: row.completed },
   ...(row.published ? { publication: publicationMessage(publicationOf(row.publication), nowMs) } : {}),

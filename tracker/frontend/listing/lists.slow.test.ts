@@ -22,10 +22,10 @@ import {
 } from '../rpc/service.case.ts'
 import { startListing } from './start.ts'
 
-async function world(t: TestContext, way: string, local: LocalReplicaOptions = {}) {
+async function startService(t: TestContext, transport: string, local: LocalReplicaOptions = {}) {
   const errors: unknown[] = []
   let listing: ReturnType<typeof startListing> | null = null
-  const setup = await service(t, way, local, { list: (request) => listing!.call(request) })
+  const setup = await service(t, transport, local, { list: (request) => listing!.call(request) })
   listing = startListing(setup.replica.buffers, (error) => errors.push(error))
   t.after(async () => {
     await listing.stop()
@@ -34,9 +34,9 @@ async function world(t: TestContext, way: string, local: LocalReplicaOptions = {
   return setup
 }
 
-for (const way of Object.keys(RPC_TRANSPORTS)) {
-  test(`${way}: ListSwarms returns sorted pages, requires a token and validates its input`, async (t) => {
-    const { client, publish } = await world(t, way)
+for (const transport of Object.keys(RPC_TRANSPORTS)) {
+  test(`${transport}: ListSwarms returns sorted pages, requires a token and validates its input`, async (t) => {
+    const { client, publish } = await startService(t, transport)
     for (const n of [1, 2, 3, 4, 5]) await publish(n, `Part ${n}`)
     await publish(6, 'other', {}, hash(3))
     const names: (string | undefined)[] = []
@@ -68,11 +68,11 @@ for (const way of Object.keys(RPC_TRANSPORTS)) {
     )
   })
 
-  test(`${way}: WatchSwarms sends the initial state, then changes and the requested peers`, async (t) => {
-    const { client, publish, from } = await world(t, way, { details: true })
+  test(`${transport}: WatchSwarms sends the initial state, then changes and the requested peers`, async (t) => {
+    const { client, publish, from } = await startService(t, transport, { details: true })
     await publish(1, 'one')
-    const gone = new AbortController()
-    const options = { headers: READ_TOKEN_HEADERS, signal: gone.signal }
+    const abort = new AbortController()
+    const options = { headers: READ_TOKEN_HEADERS, signal: abort.signal }
     const all = client.watchSwarms({ periodMs: 100 }, options)[Symbol.asyncIterator]()
     const some = client
       .watchSwarms({ periodMs: 100, infoHashes: [hash(1)], peers: true }, options)
@@ -99,7 +99,7 @@ for (const way of Object.keys(RPC_TRANSPORTS)) {
       ...{ downloadedBytes: 2n ** 33n, leftBytes: 5n, uploadedBytes: 0n },
     })
     const ends = all.next()
-    gone.abort()
+    abort.abort()
     await assert.rejects(ends)
   })
 }
@@ -108,29 +108,29 @@ const framed = (json: string): Buffer => Buffer.from(`\0\0\0\0${String.fromCharC
 const WATCH_REQUEST = framed('{"periodMs":100}')
 
 /** Starts a watch with a raw HTTP/1.1 request. */
-function rawWatch(port: number, said = WATCH_REQUEST): Socket {
+function rawWatch(port: number, payload = WATCH_REQUEST): Socket {
   const socket = connect(port, '127.0.0.1')
   const head = ['POST /skep.tracker.v1.Tracker/WatchSwarms HTTP/1.1', 'Host: t', 'X-Forwarded-For: 8.8.8.8']
   head.push('Authorization: Bearer reads', 'Content-Type: application/connect+json')
-  socket.write(`${head.join('\r\n')}\r\nContent-Length: ${said.length}\r\n\r\n`)
-  socket.write(said)
+  socket.write(`${head.join('\r\n')}\r\nContent-Length: ${payload.length}\r\n\r\n`)
+  socket.write(payload)
   return socket
 }
 
 test('WatchSwarms accepts info hashes in hexadecimal', async (t) => {
-  const { port, publish } = await world(t, 'gRPC')
+  const { port, publish } = await startService(t, 'gRPC')
   await publish(1, 'found by its digits')
   const socket = rawWatch(port, framed(`{"infoHashes":["${Buffer.from(hash(1)).toString('hex')}"]}`))
   let text = ''
-  for await (const piece of socket) {
-    text += piece
+  for await (const chunk of socket) {
+    text += chunk
     if (/"reset":true.*\}/.test(text)) break
   }
   assert.match(text, /found by its digits/)
 })
 
 test('an idle stream ends when the client closes its side', async (t) => {
-  const { port, front } = await world(t, 'gRPC')
+  const { port, front } = await startService(t, 'gRPC')
   const socket = rawWatch(port)
   await once(socket, 'data')
   socket.end()
@@ -148,10 +148,10 @@ test('an idle stream ends when the client closes its side', async (t) => {
 })
 
 test('streams are limited per address, and a closed stream frees its slot immediately', async (t) => {
-  const { client, from, front } = await world(t, 'Connect in JSON over HTTP/1.1')
-  const gone = new AbortController()
+  const { client, from, front } = await startService(t, 'Connect in JSON over HTTP/1.1')
+  const abort = new AbortController()
   const begin = (n: number) => {
-    const options = { headers: { ...READ_TOKEN_HEADERS, ...from(n) }, signal: gone.signal }
+    const options = { headers: { ...READ_TOKEN_HEADERS, ...from(n) }, signal: abort.signal }
     return client.watchSwarms({}, options)[Symbol.asyncIterator]().next()
   }
   await Promise.all(Array.from({ length: 16 }, () => begin(1)))
@@ -160,7 +160,7 @@ test('streams are limited per address, and a closed stream frees its slot immedi
     /^ResourceExhausted: too many watch streams: the limit is 64 in total and 16 per address/,
   )
   assert.equal((await begin(2)).value?.reset, true)
-  gone.abort()
+  abort.abort()
   await until(() => front.counters().connectionsNow === 0)
   const again = new AbortController()
   const stream = client.watchSwarms(
@@ -172,15 +172,15 @@ test('streams are limited per address, and a closed stream frees its slot immedi
 })
 
 test('updates for a stalled client are coalesced, and it gets the latest state when it resumes', async (t) => {
-  const { port, replica, client, from } = await world(t, 'gRPC')
+  const { port, replica, client, from } = await startService(t, 'gRPC')
   const swarms = 3000
   const name = (n: number) => `${n} ${'x'.repeat(240)}`
-  const said = { sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, private: false, byToken: true }
+  const payload = { sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, private: false, byToken: true }
   const hashOf = (n: number) => Uint8Array.from({ length: 20 }, (_, i) => (i < 2 ? n >> (8 * i) : 7))
   const rename = async (round: number): Promise<void> => {
     for (let n = 0; n < swarms; n++)
       await replica.publish(
-        publicationRecord(hashOf(n), { ...said, name: name(n), sizeBytes: BigInt(round) }),
+        publicationRecord(hashOf(n), { ...payload, name: name(n), sizeBytes: BigInt(round) }),
       )
   }
   await rename(1)

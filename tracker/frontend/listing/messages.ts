@@ -29,7 +29,7 @@ export type ListingCommand =
 
 export type ListingEvent =
   | {
-      readonly kind: 'answer'
+      readonly kind: 'response'
       readonly id: number
       readonly status: number
       readonly header: Fields
@@ -39,7 +39,7 @@ export type ListingEvent =
     }
   /** A chunk of a stream. Null `bytes` marks the end. */
   | {
-      readonly kind: 'piece'
+      readonly kind: 'chunk'
       readonly id: number
       readonly bytes: Uint8Array<ArrayBuffer> | null
       readonly trailer: Fields | null

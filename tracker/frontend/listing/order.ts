@@ -6,7 +6,7 @@ import { C_TORRENT_TOP, RECORD } from '../../swarm/table/layout.ts'
 import { nameOf } from '../../swarm/table/publications.ts'
 import { SwarmRow } from '../../swarm/queries/row.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { Filter } from './filter.ts'
+import { SwarmFilter } from './filter.ts'
 
 export type Order = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
 export type ListQuery = { readonly order: Order; readonly reverse: boolean; readonly filter: string }
@@ -32,29 +32,29 @@ export function keyOf(row: SwarmRow, order: Order): number | string {
 }
 
 /** Sorted torrent numbers, and how many of them were already shown on earlier pages. */
-export type Ordered = { readonly numbers: Uint32Array; readonly at: number }
-type Shown = (key: number | string, number: number) => boolean
+export type SortedSwarms = { readonly numbers: Uint32Array; readonly at: number }
+type ShownPredicate = (key: number | string, number: number) => boolean
 
-export function ordered(store: Store, query: ListQuery, shown: Shown = () => false): Ordered {
-  const result = query.order === 'name' ? byName(store, query, shown) : byNumber(store, query, shown)
+export function sortSwarms(store: Store, query: ListQuery, wasShown: ShownPredicate = () => false): SortedSwarms {
+  const result = query.order === 'name' ? byName(store, query, wasShown) : byNumber(store, query, wasShown)
   if (query.reverse) result.numbers.reverse()
   return result
 }
 
 /** Calls `take` for each torrent that matches the filter. `row` is reused between calls. */
-function each(store: Store, { filter }: ListQuery, take: (row: SwarmRow, number: number) => void): void {
+function forEachMatch(store: Store, { filter }: ListQuery, visit: (row: SwarmRow, number: number) => void): void {
   const row = new SwarmRow(store)
-  const matcher = new Filter(filter)
+  const matcher = new SwarmFilter(filter)
   const top = store.control[C_TORRENT_TOP]!
   for (let number = 0; number < top; number++)
-    if (row.read(number * RECORD) && matcher.has(row)) take(row, number)
+    if (row.read(number * RECORD) && matcher.matches(row)) visit(row, number)
 }
 
 /** Packs each key and number into 64 bits, so that a typed array can sort them without a comparator. */
-function byNumber(store: Store, query: ListQuery, shown: Shown): Ordered {
+function byNumber(store: Store, query: ListQuery, wasShown: ShownPredicate): SortedSwarms {
   let words = new Uint32Array(2 * 1024)
   let count = 0
-  each(store, query, (row, number) => {
+  forEachMatch(store, query, (row, number) => {
     if (2 * count === words.length) {
       const more = new Uint32Array(4 * count)
       more.set(words)
@@ -69,15 +69,15 @@ function byNumber(store: Store, query: ListQuery, shown: Shown): Ordered {
   let at = 0
   for (let i = 0; i < count; i++) {
     numbers[i] = words[2 * i]!
-    if (shown(words[2 * i + 1]!, numbers[i]!)) at++
+    if (wasShown(words[2 * i + 1]!, numbers[i]!)) at++
   }
   return { numbers, at }
 }
 
-function byName(store: Store, query: ListQuery, shown: Shown): Ordered {
+function byName(store: Store, query: ListQuery, wasShown: ShownPredicate): SortedSwarms {
   const all: { readonly name: string; readonly number: number }[] = []
-  each(store, query, (row, number) => all.push({ name: keyOf(row, 'name') as string, number }))
+  forEachMatch(store, query, (row, number) => all.push({ name: keyOf(row, 'name') as string, number }))
   all.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : a.number - b.number))
-  const at = all.filter(({ name, number }) => shown(name, number)).length
+  const at = all.filter(({ name, number }) => wasShown(name, number)).length
   return { numbers: Uint32Array.from(all, ({ number }) => number), at }
 }

@@ -5,8 +5,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import type { ListQuery, Order } from './order.ts'
-import { BadToken, Pages } from './pages.ts'
-import { hashOf, hexOf, rowText, type Swarm, step, World, walk } from './world.case.ts'
+import { InvalidPageTokenError, Paginator } from './pages.ts'
+import { hashOf, hexOf, rowText, type Swarm, step, SwarmModel, applySteps } from './world.case.ts'
 
 const RUNS = { numRuns: 30 }
 
@@ -19,7 +19,7 @@ const KEYS: { readonly [order in Order]: (swarm: Swarm) => number | string } = {
 }
 
 /** Returns the expected rows with their sort keys. The order of rows with equal keys is unspecified. */
-function expected({ swarms }: World, { order, filter }: ListQuery): { key: number | string; row: string }[] {
+function expected({ swarms }: SwarmModel, { order, filter }: ListQuery): { key: number | string; row: string }[] {
   const text = filter.toLowerCase()
   return [...swarms]
     .filter(([n, { name }]) => hexOf(hashOf(n)).startsWith(text) || name?.toLowerCase().includes(text))
@@ -42,21 +42,21 @@ test('the concatenated pages match the reference model in content and order', ()
       query,
       fc.integer({ min: 1, max: 7 }),
       (steps, query, size) => {
-        const world = new World()
-        walk(world, steps)
-        const pages = new Pages(world.store, 'a')
+        const model = new SwarmModel()
+        applySteps(model, steps)
+        const pages = new Paginator(model.store, 'a')
         const rows: string[] = []
         let token = ''
         do {
           const { rows: more, next, total } = pages.page(query, size, token, rowText)
           rows.push(...more)
-          assert.equal(total, expected(world, query).length)
+          assert.equal(total, expected(model, query).length)
           assert.ok(next === '' || more.length === size)
           token = next
         } while (token !== '')
-        const right = expected(world, query)
-        assert.deepEqual([...rows].sort(), right.map(({ row }) => row).sort())
-        const keys = rows.map((each) => right.find(({ row }) => row === each)!.key)
+        const expectedRows = expected(model, query)
+        assert.deepEqual([...rows].sort(), expectedRows.map(({ row }) => row).sort())
+        const keys = rows.map((each) => expectedRows.find(({ row }) => row === each)!.key)
         const sorted = [...keys].sort((a, b) => (a < b ? -1 : a > b ? 1 : 0))
         assert.deepEqual(keys, query.reverse ? sorted.reverse() : sorted)
       },
@@ -72,11 +72,11 @@ test('a swarm that exists throughout appears exactly once despite concurrent cha
       fc.array(fc.array(step, { maxLength: 6 }), { minLength: 30, maxLength: 30 }),
       query,
       (steps, between, query) => {
-        const world = new World()
-        walk(world, steps)
-        const hashes = () => new Set(expected(world, query).map(({ row }) => row.slice(0, 40)))
+        const model = new SwarmModel()
+        applySteps(model, steps)
+        const hashes = () => new Set(expected(model, query).map(({ row }) => row.slice(0, 40)))
         let throughout = hashes()
-        const pages = new Pages(world.store, 'a')
+        const pages = new Paginator(model.store, 'a')
         const seen: string[] = []
         let token = ''
         for (let n = 0; n === 0 || token !== ''; n++) {
@@ -85,7 +85,7 @@ test('a swarm that exists throughout appears exactly once despite concurrent cha
           token = next
           if (token === '') break
           for (const each of between[n] ?? []) {
-            walk(world, [each])
+            applySteps(model, [each])
             const now = hashes()
             throughout = new Set([...throughout].filter((hash) => now.has(hash)))
           }
@@ -101,19 +101,19 @@ test('a swarm that exists throughout appears exactly once despite concurrent cha
 test('a page token can be continued on a different replica', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 80 }), query, (steps, query) => {
-      const world = new World()
-      walk(world, steps)
+      const model = new SwarmModel()
+      applySteps(model, steps)
       const seen = new Set<string>()
       let token = ''
       let n = 0
       do {
-        const { rows, next } = new Pages(world.store, String(n++)).page(query, 3, token, rowText)
+        const { rows, next } = new Paginator(model.store, String(n++)).page(query, 3, token, rowText)
         for (const row of rows) seen.add(row)
         token = next
       } while (token !== '' && n < 100)
       assert.deepEqual(
         [...seen].sort(),
-        expected(world, query)
+        expected(model, query)
           .map(({ row }) => row)
           .sort(),
       )
@@ -123,9 +123,9 @@ test('a page token can be continued on a different replica', () => {
 })
 
 test('rejects a malformed page token and one from a different query', () => {
-  const world = new World()
-  for (let n = 0; n < 5; n++) world.peer(n, 1, 'seeder')
-  const pages = new Pages(world.store, 'a')
+  const model = new SwarmModel()
+  for (let n = 0; n < 5; n++) model.peer(n, 1, 'seeder')
+  const pages = new Paginator(model.store, 'a')
   const all: ListQuery = { order: 'size', reverse: false, filter: '' }
   const { next } = pages.page(all, 2, '', rowText)
   assert.equal(pages.page(all, 2, next, rowText).rows.length, 2)
@@ -135,7 +135,7 @@ test('rejects a malformed page token and one from a different query', () => {
     [all, 'x'],
     [all, Buffer.from('a b c d e').toString('base64url')],
   ] as const)
-    assert.throws(() => pages.page(other, 2, token, rowText), BadToken)
+    assert.throws(() => pages.page(other, 2, token, rowText), InvalidPageTokenError)
   // Forge a token with a torrent number beyond any table's capacity.
   const forgedToken = (query: ListQuery): string => {
     const [mark] = Buffer.from(pages.page(query, 2, '', rowText).next, 'base64url')
@@ -145,5 +145,5 @@ test('rejects a malformed page token and one from a different query', () => {
   }
   const named: ListQuery = { ...all, order: 'name' }
   assert.equal(pages.page(named, 2, forgedToken(named), rowText).total, 5)
-  assert.throws(() => pages.page(all, 2, forgedToken(all), rowText), BadToken)
+  assert.throws(() => pages.page(all, 2, forgedToken(all), rowText), InvalidPageTokenError)
 })

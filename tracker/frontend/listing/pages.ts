@@ -6,8 +6,8 @@ import { createHash } from 'node:crypto'
 import { RECORD } from '../../swarm/table/layout.ts'
 import { SwarmRow } from '../../swarm/queries/row.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { Filter } from './filter.ts'
-import { keyOf, type ListQuery, ordered } from './order.ts'
+import { SwarmFilter } from './filter.ts'
+import { keyOf, type ListQuery, sortSwarms } from './order.ts'
 
 /** Limits of the LRU cache of sorted lists. A list takes four bytes per swarm. */
 const MAX_LISTS = 64
@@ -24,20 +24,20 @@ type Cursor = {
   readonly at: number
   readonly number: number
   readonly key: string
-  readonly cut: boolean
+  readonly isTruncated: boolean
 }
 
 export type PageOf<T> = { readonly rows: readonly T[]; readonly next: string; readonly total: number }
 
 /** The page token is malformed or belongs to a different query. */
-export class BadToken extends Error {}
+export class InvalidPageTokenError extends Error {}
 
-export class Pages {
+export class Paginator {
   private readonly store: Store
   private readonly row: SwarmRow
   private readonly lists = new Map<string, Uint32Array>()
   private readonly name: string
-  private made = 0
+  private listCount = 0
 
   /**
    * `name` is a random ID of this process, so that tokens from other processes never match its cached lists.
@@ -49,45 +49,45 @@ export class Pages {
   }
 
   /** Returns one page. `show` converts each row, which is reused afterwards. Throws `BadToken`. */
-  page<T>(query: ListQuery, size: number, token: string, show: (row: SwarmRow) => T): PageOf<T> {
+  page<T>(query: ListQuery, size: number, token: string, convertRow: (row: SwarmRow) => T): PageOf<T> {
     const queryHash = queryHashOf(query)
     const cursor = token === '' ? null : this.expandKey(parseToken(token, queryHash), query)
     const cached = cursor === null ? undefined : this.lists.get(cursor.list)
     const wasShown =
       cursor === null
         ? undefined
-        : (key: number | string, number: number) => shown(cursor, query, key, number)
+        : (key: number | string, number: number) => isOnEarlierPage(cursor, query, key, number)
     const { numbers, at: first } =
-      cached === undefined ? ordered(this.store, query, wasShown) : { numbers: cached, at: cursor!.at }
+      cached === undefined ? sortSwarms(this.store, query, wasShown) : { numbers: cached, at: cursor!.at }
     const total = numbers.length
     const rows: T[] = []
-    const filter = new Filter(query.filter)
+    const filter = new SwarmFilter(query.filter)
     const { row } = this
-    let last = { number: 0, key: '', cut: false }
+    let last = { number: 0, key: '', isTruncated: false }
     let at = first
     for (; at < total && rows.length < size; at++) {
       const number = numbers[at]!
       // The torrent may have been removed, and its number reused.
-      if (!row.read(number * RECORD) || !filter.has(row)) continue
-      rows.push(show(row))
-      if (rows.length === size) last = { number, ...cutOf(String(keyOf(row, query.order))) }
+      if (!row.read(number * RECORD) || !filter.matches(row)) continue
+      rows.push(convertRow(row))
+      if (rows.length === size) last = { number, ...truncateKey(String(keyOf(row, query.order))) }
     }
     if (at >= total) return { rows, next: '', total }
-    const list = cursor !== null && cached !== undefined ? cursor.list : `${this.name}-${++this.made}`
-    this.keep(list, numbers)
+    const list = cursor !== null && cached !== undefined ? cursor.list : `${this.name}-${++this.listCount}`
+    this.cacheList(list, numbers)
     return { rows, next: tokenOf({ list, at, ...last }, queryHash), total }
   }
 
   /** Restores a name that was truncated in the token, if its torrent still has that name. */
   private expandKey(cursor: Cursor, { order }: ListQuery): Cursor {
     const { row } = this
-    if (cursor.cut && order !== 'name') throw new BadToken()
-    if (!cursor.cut || !row.read(cursor.number * RECORD)) return cursor
+    if (cursor.isTruncated && order !== 'name') throw new InvalidPageTokenError()
+    if (!cursor.isTruncated || !row.read(cursor.number * RECORD)) return cursor
     const key = String(keyOf(row, order))
-    return key.startsWith(cursor.key) ? { ...cursor, key, cut: false } : cursor
+    return key.startsWith(cursor.key) ? { ...cursor, key, isTruncated: false } : cursor
   }
 
-  private keep(id: string, list: Uint32Array): void {
+  private cacheList(id: string, list: Uint32Array): void {
     const { lists } = this
     lists.delete(id)
     lists.set(id, list)
@@ -102,18 +102,18 @@ export class Pages {
 }
 
 /** True if a swarm was on an earlier page. Returns false when in doubt, preferring a duplicate to a gap. */
-function shown(cursor: Cursor, { order, reverse }: ListQuery, key: number | string, number: number): boolean {
+function isOnEarlierPage(cursor: Cursor, { order, reverse }: ListQuery, key: number | string, number: number): boolean {
   const last = order === 'name' ? cursor.key : Number(cursor.key)
-  if (cursor.cut && (key as string).startsWith(cursor.key)) return false
+  if (cursor.isTruncated && (key as string).startsWith(cursor.key)) return false
   const before = key < last || (key === last && number < cursor.number)
   return (key === last && number === cursor.number) || before !== reverse
 }
 
-function cutOf(key: string): { readonly key: string; readonly cut: boolean } {
+function truncateKey(key: string): { readonly key: string; readonly isTruncated: boolean } {
   // Drop a trailing lone surrogate, which would not survive UTF-8 encoding.
   return {
     key: key.slice(0, MAX_KEY_LENGTH).replace(/[\ud800-\udbff]$/, ''),
-    cut: key.length > MAX_KEY_LENGTH,
+    isTruncated: key.length > MAX_KEY_LENGTH,
   }
 }
 
@@ -123,13 +123,13 @@ const queryHashOf = ({ order, reverse, filter }: ListQuery): string =>
     .digest('base64url')
     .slice(0, 8)
 
-const tokenOf = ({ list, at, number, key, cut }: Cursor, queryHash: string): string =>
-  Buffer.from(`${queryHash} ${list} ${at} ${number} ${cut ? 1 : 0}${key}`).toString('base64url')
+const tokenOf = ({ list, at, number, key, isTruncated }: Cursor, queryHash: string): string =>
+  Buffer.from(`${queryHash} ${list} ${at} ${number} ${isTruncated ? 1 : 0}${key}`).toString('base64url')
 
 function parseToken(token: string, queryHash: string): Cursor {
   const text = Buffer.from(token, 'base64url').toString()
   const found = /^(\S{8}) (\S{1,40}) (\d{1,10}) (\d{1,10}) ([01])(.*)$/s.exec(text)
-  if (found === null || found[1] !== queryHash) throw new BadToken()
-  const [, , list, at, number, cut, key] = found as unknown as string[]
-  return { list: list!, at: Number(at), number: Number(number), key: key!, cut: cut === '1' }
+  if (found === null || found[1] !== queryHash) throw new InvalidPageTokenError()
+  const [, , list, at, number, isTruncated, key] = found as unknown as string[]
+  return { list: list!, at: Number(at), number: Number(number), key: key!, isTruncated: isTruncated === '1' }
 }

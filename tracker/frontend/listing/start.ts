@@ -27,14 +27,14 @@ export type Listing = {
 
 /** Creates the handle. `onEnd` is called with the error if the thread crashes. */
 export function startListing(store: StoreBuffers, onEnd: (error: unknown) => void): Listing {
-  return new Lister(store, onEnd)
+  return new ListingThread(store, onEnd)
 }
 
 type Running = { readonly worker: Worker; readonly ended: Promise<void> }
 type EventCallback = (event: ListingEvent | null) => void
-type Piece = Extract<ListingEvent, { kind: 'piece' }>
+type ChunkEvent = Extract<ListingEvent, { kind: 'chunk' }>
 
-class Lister implements Listing {
+class ListingThread implements Listing {
   private readonly store: StoreBuffers
   private readonly onEnd: (error: unknown) => void
   /**
@@ -69,13 +69,13 @@ class Lister implements Listing {
     signal.addEventListener('abort', gone)
     const client = asker === null ? '' : addressKeyOf(asker)
     const event = await this.send(worker, { kind: 'call', id, client, ...request })
-    if (event?.kind !== 'answer') {
+    if (event?.kind !== 'response') {
       end()
       return errorCallResponse(503, 'unavailable', 'listing the swarms failed; try again')
     }
     const trailer = event.trailer === null ? null : headersOf(event.trailer)
     const response = { status: event.status, header: headersOf(event.header), trailer }
-    if (event.body === null) return { ...response, body: this.pieces(worker, id, trailer, end) }
+    if (event.body === null) return { ...response, body: this.streamChunks(worker, id, trailer, end) }
     end()
     return { ...response, body: event.body }
   }
@@ -92,7 +92,7 @@ class Lister implements Listing {
   }
 
   /** Yields a stream's chunks. If the thread exits, it ends early and the client sees a truncated stream. */
-  private async *pieces(
+  private async *streamChunks(
     worker: Worker,
     id: number,
     trailer: Headers | null,
@@ -100,10 +100,10 @@ class Lister implements Listing {
   ): AsyncGenerator<Uint8Array<ArrayBuffer>> {
     try {
       for (;;) {
-        const piece = (await this.send(worker, { kind: 'next', id })) as Piece | null
-        for (const [name, value] of piece?.trailer ?? []) trailer?.set(name, value)
-        if (piece === null || piece.bytes === null) return
-        yield piece.bytes
+        const chunk = (await this.send(worker, { kind: 'next', id })) as ChunkEvent | null
+        for (const [name, value] of chunk?.trailer ?? []) trailer?.set(name, value)
+        if (chunk === null || chunk.bytes === null) return
+        yield chunk.bytes
       }
     } finally {
       worker.postMessage({ kind: 'gone', id } satisfies ListingCommand)

@@ -10,7 +10,7 @@ import { Store } from '../../swarm/table/store.ts'
 import { Service } from '../rpc/service.ts'
 import { listSwarms } from './list.ts'
 import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
-import { Pages } from './pages.ts'
+import { Paginator } from './pages.ts'
 import { Watchers } from './watchers.ts'
 
 type Stream = AsyncIterator<Uint8Array<ArrayBuffer>>
@@ -19,7 +19,7 @@ type Call = { readonly gone: AbortController; stream: Stream | null; trailer: He
 
 const CLIENT = createContextKey('')
 const store = new Store((workerData as ListingData).store)
-const pages = new Pages(store, randomBytes(6).toString('hex'))
+const pages = new Paginator(store, randomBytes(6).toString('hex'))
 const watchers = new Watchers(store)
 const calls = new Map<number, Call>()
 const service = new Service((router) => {
@@ -39,14 +39,14 @@ async function handleCall({
   const context = createContextValues().set(CLIENT, client)
   const callRequest = { ...request, asker: null, signal: call.gone.signal }
   const { status, header, body, trailer } = await service.answer(callRequest, context)
-  const whole = body instanceof Uint8Array ? body : null
-  if (whole !== null) calls.delete(id)
+  const unaryBody = body instanceof Uint8Array ? body : null
+  if (unaryBody !== null) calls.delete(id)
   else if (!calls.has(id)) return
   else {
     call.stream = (body as AsyncIterable<Uint8Array<ArrayBuffer>>)[Symbol.asyncIterator]()
     call.trailer = trailer
   }
-  post({ kind: 'answer', id, status, header: [...header], body: whole, trailer: fieldsOf(trailer) })
+  post({ kind: 'response', id, status, header: [...header], body: unaryBody, trailer: fieldsOf(trailer) })
 }
 
 async function next(id: number): Promise<void> {
@@ -55,7 +55,7 @@ async function next(id: number): Promise<void> {
   const { value, done } = await call.stream.next()
   if (done === true) calls.delete(id)
   const trailer = done === true ? fieldsOf(call.trailer) : null
-  post({ kind: 'piece', id, bytes: done === true ? null : value, trailer })
+  post({ kind: 'chunk', id, bytes: done === true ? null : value, trailer })
 }
 
 function cancel(id: number): void {

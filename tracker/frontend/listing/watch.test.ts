@@ -3,20 +3,20 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { Changes } from './changes.ts'
-import { Filter } from './filter.ts'
-import { WatchAll, WatchSome, type WatchUpdate } from './watch.ts'
-import { hashOf, hexOf, rowText, step, World, walk } from './world.case.ts'
+import { ChangeScanner } from './changes.ts'
+import { SwarmFilter } from './filter.ts'
+import { AllSwarmsWatch, SelectedSwarmsWatch, type WatchUpdate } from './watch.ts'
+import { hashOf, hexOf, rowText, step, SwarmModel, applySteps } from './world.case.ts'
 
 const RUNS = { numRuns: 60 }
-const ALL = { from: 0, most: 0 }
+const ALL = { from: 0, limit: 0 }
 
 /** Reference client that accumulates messages into rows by info hash. */
 class Client {
   readonly rows = new Map<string, string>()
   messages = 0
 
-  hear(update: WatchUpdate<string> | null): void {
+  apply(update: WatchUpdate<string> | null): void {
     if (update === null) return
     this.messages++
     if (update.reset) this.rows.clear()
@@ -25,14 +25,14 @@ class Client {
   }
 }
 
-const rowOf = (world: World, n: number): string => {
-  const { seeders, leechers, name } = world.swarms.get(n)!
+const rowOf = (model: SwarmModel, n: number): string => {
+  const { seeders, leechers, name } = model.swarms.get(n)!
   return `${hexOf(hashOf(n))} ${seeders.size} ${leechers.size} ${name}`
 }
-const expected = (world: World, matches: (n: number) => boolean): string[] =>
-  [...world.swarms.keys()]
+const expected = (model: SwarmModel, matches: (n: number) => boolean): string[] =>
+  [...model.swarms.keys()]
     .filter(matches)
-    .map((n) => rowOf(world, n))
+    .map((n) => rowOf(model, n))
     .sort()
 
 const rounds = fc.array(
@@ -45,31 +45,31 @@ const rounds = fc.array(
 test('a watcher of all swarms, with or without a filter, converges to the table', () => {
   fc.assert(
     fc.property(rounds, fc.constantFrom('', 'ubu', '01', 'x'), (all, text) => {
-      const world = new World()
-      const changes = new Changes(world.store)
-      changes.next()
-      const watch = new WatchAll(world.store, changes, new Filter(text), rowText)
+      const model = new SwarmModel()
+      const changes = new ChangeScanner(model.store)
+      changes.scan()
+      const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(text), rowText)
       const client = new Client()
       const matches = (n: number) => {
-        const name = world.swarms.get(n)!.name?.toLowerCase()
+        const name = model.swarms.get(n)!.name?.toLowerCase()
         return text === '' || hexOf(hashOf(n)).startsWith(text) || name?.includes(text) === true
       }
-      client.hear(watch.say())
+      client.apply(watch.nextUpdate())
       for (const { steps, listens, looks } of [...all, { steps: [], listens: true, looks: true }]) {
         // The table keeps changing between scans.
-        walk(world, steps.slice(0, 6))
-        if (looks) changes.next()
-        walk(world, steps.slice(6))
-        if (listens) client.hear(watch.say())
+        applySteps(model, steps.slice(0, 6))
+        if (looks) changes.scan()
+        applySteps(model, steps.slice(6))
+        if (listens) client.apply(watch.nextUpdate())
       }
       for (let n = 0; n < 2; n++) {
-        changes.next()
-        client.hear(watch.say())
+        changes.scan()
+        client.apply(watch.nextUpdate())
       }
-      assert.deepEqual([...client.rows.values()].sort(), expected(world, matches))
+      assert.deepEqual([...client.rows.values()].sort(), expected(model, matches))
       const { messages } = client
-      changes.next()
-      client.hear(watch.say())
+      changes.scan()
+      client.apply(watch.nextUpdate())
       assert.equal(client.messages, messages, 'no message is sent without a change')
     }),
     RUNS,
@@ -77,32 +77,32 @@ test('a watcher of all swarms, with or without a filter, converges to the table'
 })
 
 test('a watcher that saw a seeder between two scans is told when it leaves', () => {
-  const world = new World()
-  const changes = new Changes(world.store)
+  const model = new SwarmModel()
+  const changes = new ChangeScanner(model.store)
   const client = new Client()
-  world.publish(1, 'Ubuntu')
-  changes.next()
-  const watch = new WatchAll(world.store, changes, new Filter(''), rowText)
-  world.peer(1, 1, 'seeder')
-  client.hear(watch.say())
+  model.publish(1, 'Ubuntu')
+  changes.scan()
+  const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), rowText)
+  model.peer(1, 1, 'seeder')
+  client.apply(watch.nextUpdate())
   assert.deepEqual([...client.rows.values()], [`${hexOf(hashOf(1))} 1 0 Ubuntu`])
-  world.peer(1, 1, 'gone')
-  changes.next()
-  client.hear(watch.say())
+  model.peer(1, 1, 'gone')
+  changes.scan()
+  client.apply(watch.nextUpdate())
   assert.deepEqual([...client.rows.values()], [`${hexOf(hashOf(1))} 0 0 Ubuntu`])
 })
 
 test('a watcher of specific swarms converges to those swarms and their peers', () => {
   fc.assert(
     fc.property(rounds, (all) => {
-      const world = new World()
+      const model = new SwarmModel()
       const wanted = [1, 2, 3, 29]
-      const watch = new WatchSome(world.store, wanted.map(hashOf), ALL, rowText)
+      const watch = new SelectedSwarmsWatch(model.store, wanted.map(hashOf), ALL, rowText)
       const client = new Client()
       const peers = new Map<string, string[]>()
-      const hear = () => {
-        const update = watch.say()
-        client.hear(update)
+      const receiveUpdate = () => {
+        const update = watch.nextUpdate()
+        client.apply(update)
         for (const { infoHash, peers: now } of update?.peers ?? [])
           peers.set(
             hexOf(infoHash),
@@ -110,33 +110,33 @@ test('a watcher of specific swarms converges to those swarms and their peers', (
           )
       }
       for (const { steps, listens } of all) {
-        walk(world, steps)
-        if (listens) hear()
+        applySteps(model, steps)
+        if (listens) receiveUpdate()
       }
-      hear()
+      receiveUpdate()
       assert.deepEqual(
         [...client.rows.values()].sort(),
-        expected(world, (n) => wanted.includes(n)),
+        expected(model, (n) => wanted.includes(n)),
       )
-      for (const n of wanted.filter((n) => world.swarms.has(n))) {
-        const { seeders, leechers } = world.swarms.get(n)!
+      for (const n of wanted.filter((n) => model.swarms.has(n))) {
+        const { seeders, leechers } = model.swarms.get(n)!
         const all = [
           ...[...seeders].map((port) => `${port} true`),
           ...[...leechers].map((port) => `${port} false`),
         ]
         assert.deepEqual(peers.get(hexOf(hashOf(n))), all.sort())
       }
-      assert.equal(watch.say(), null)
+      assert.equal(watch.nextUpdate(), null)
     }),
     RUNS,
   )
 })
 
 test('WebTorrent peers are listed by peer ID', () => {
-  const world = new World()
-  world.peer(1, 1, 'leecher')
-  world.browser(1, Buffer.from('-WW0210-000000000042'))
-  const [swarm] = new WatchSome(world.store, [hashOf(1)], ALL, rowText).say()!.peers
+  const model = new SwarmModel()
+  model.peer(1, 1, 'leecher')
+  model.browser(1, Buffer.from('-WW0210-000000000042'))
+  const [swarm] = new SelectedSwarmsWatch(model.store, [hashOf(1)], ALL, rowText).nextUpdate()!.peers
   const found = swarm!.peers.map(({ kind, bytes, seeder }) => [
     kind,
     Buffer.from(bytes).toString('latin1'),
@@ -147,10 +147,10 @@ test('WebTorrent peers are listed by peer ID', () => {
 })
 
 test('peers are paginated, with a count of those not on the page', () => {
-  const world = new World()
-  for (let port = 1; port <= 5; port++) world.peer(1, port, 'leecher')
-  const page = (from: number, most: number) => {
-    const [swarm] = new WatchSome(world.store, [hashOf(1)], { from, most }, rowText).say()!.peers
+  const model = new SwarmModel()
+  for (let port = 1; port <= 5; port++) model.peer(1, port, 'leecher')
+  const page = (from: number, limit: number) => {
+    const [swarm] = new SelectedSwarmsWatch(model.store, [hashOf(1)], { from, limit }, rowText).nextUpdate()!.peers
     return { ports: swarm!.peers.map(({ bytes }) => Buffer.from(bytes).toString('hex')), more: swarm!.more }
   }
   const pages = [page(0, 2), page(2, 2), page(4, 2), page(6, 2)]
@@ -167,31 +167,31 @@ test('peers are paginated, with a count of those not on the page', () => {
 })
 
 test('a swarm that is briefly absent when a message is built is sent later', () => {
-  const world = new World()
-  const changes = new Changes(world.store)
-  changes.next()
-  const watch = new WatchAll(world.store, changes, new Filter(''), rowText)
-  assert.equal(watch.say()!.reset, true)
-  world.peer(1, 1, 'seeder')
-  changes.next()
-  world.peer(1, 1, 'gone')
-  assert.equal(watch.say(), null)
-  world.peer(1, 1, 'seeder')
-  changes.next()
-  assert.deepEqual(watch.say()?.swarms, [rowOf(world, 1)])
+  const model = new SwarmModel()
+  const changes = new ChangeScanner(model.store)
+  changes.scan()
+  const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), rowText)
+  assert.equal(watch.nextUpdate()!.reset, true)
+  model.peer(1, 1, 'seeder')
+  changes.scan()
+  model.peer(1, 1, 'gone')
+  assert.equal(watch.nextUpdate(), null)
+  model.peer(1, 1, 'seeder')
+  changes.scan()
+  assert.deepEqual(watch.nextUpdate()?.swarms, [rowOf(model, 1)])
 })
 
 test('large updates are split into messages, and a watcher that missed too many removals is reset', () => {
-  const world = new World()
+  const model = new SwarmModel()
   const many = (kind: 'seeder' | 'gone', count: number): void => {
-    for (let n = 0; n < count; n++) world.peer(n, 1, kind)
+    for (let n = 0; n < count; n++) model.peer(n, 1, kind)
   }
   many('seeder', 2500)
-  const changes = new Changes(world.store, 1000)
-  changes.next()
-  const watch = new WatchAll(world.store, changes, new Filter(''), rowText)
+  const changes = new ChangeScanner(model.store, 1000)
+  changes.scan()
+  const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), rowText)
   const client = new Client()
-  const first = [watch.say()!, watch.say()!, watch.say()!]
+  const first = [watch.nextUpdate()!, watch.nextUpdate()!, watch.nextUpdate()!]
   assert.deepEqual(
     first.map(({ reset, more, swarms }) => [reset, more, swarms.length]),
     [
@@ -200,14 +200,14 @@ test('large updates are split into messages, and a watcher that missed too many 
       [false, false, 500],
     ],
   )
-  for (const update of first) client.hear(update)
+  for (const update of first) client.apply(update)
   many('gone', 1200)
-  changes.next()
+  changes.scan()
   many('seeder', 1200)
-  changes.next()
-  const after = watch.say()!
+  changes.scan()
+  const after = watch.nextUpdate()!
   assert.equal(after.reset, true)
-  client.hear(after)
-  while (client.rows.size < 2500) client.hear(watch.say()!)
-  assert.equal(watch.say(), null)
+  client.apply(after)
+  while (client.rows.size < 2500) client.apply(watch.nextUpdate()!)
+  assert.equal(watch.nextUpdate(), null)
 })

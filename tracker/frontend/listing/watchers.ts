@@ -14,10 +14,10 @@ import type {
 import type { SwarmPeer } from '../../swarm/queries/peers-row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { Changes } from './changes.ts'
-import { Filter } from './filter.ts'
-import { listed } from './list.ts'
-import { type Watch, WatchAll, WatchSome, type WatchUpdate } from './watch.ts'
+import { ChangeScanner } from './changes.ts'
+import { SwarmFilter } from './filter.ts'
+import { listedSwarmOf } from './list.ts'
+import { type Watch, AllSwarmsWatch, SelectedSwarmsWatch, type WatchUpdate } from './watch.ts'
 
 /** Maximum number of streams in total and per address (per /64 for IPv6). */
 const MAX_STREAMS = 64
@@ -41,10 +41,10 @@ export class Watchers {
   private readonly clients = new Map<string, number>()
   private count = 0
   /** Null while no stream watches all swarms. */
-  private changes: Changes | null = null
+  private changes: ChangeScanner | null = null
   private watchAll = 0
   private nextScanMs = 0
-  private readonly ending = new AbortController()
+  private readonly shutdown = new AbortController()
 
   constructor(store: Store) {
     this.store = store
@@ -67,7 +67,7 @@ export class Watchers {
     this.watchAll += all ? 1 : 0
     clients.set(client, own + 1)
     try {
-      const either = AbortSignal.any([signal, this.ending.signal])
+      const either = AbortSignal.any([signal, this.shutdown.signal])
       yield* this.stream(this.begin(request), request.periodMs || PERIOD_MS, either)
       // If the deadline passed, end with that error, regardless of which side noticed first.
       signal.throwIfAborted()
@@ -83,29 +83,29 @@ export class Watchers {
 
   /** Ends all current and future streams gracefully. */
   finish(): void {
-    this.ending.abort()
+    this.shutdown.abort()
   }
 
   private begin(request: WatchSwarmsRequest): Watch<Listed> {
-    const { infoHashes, filter, peersFrom: from, maxPeers: most } = request
-    const peers = request.peers ? { from, most } : null
+    const { infoHashes, filter, peersFrom: from, maxPeers: limit } = request
+    const peers = request.peers ? { from, limit } : null
     const { store } = this
-    const show = (row: Parameters<typeof listed>[0]): Listed => listed(row, store.timeMs)
+    const convertRow = (row: Parameters<typeof listedSwarmOf>[0]): Listed => listedSwarmOf(row, store.timeMs)
     if (infoHashes.length > 0)
-      return new WatchSome(store, infoHashes as Uint8Array<ArrayBuffer>[], peers, show)
+      return new SelectedSwarmsWatch(store, infoHashes as Uint8Array<ArrayBuffer>[], peers, convertRow)
     if (this.changes === null) {
-      this.changes = new Changes(store)
+      this.changes = new ChangeScanner(store)
       this.nextScanMs = 0
       this.scan()
     }
-    return new WatchAll(store, this.changes, new Filter(filter), show)
+    return new AllSwarmsWatch(store, this.changes, new SwarmFilter(filter), convertRow)
   }
 
   /** Scans the table, unless the pause after the previous scan is still running. */
   private scan(): void {
     const before = monotonicMs()
     if (this.changes === null || before < this.nextScanMs) return
-    this.changes.next()
+    this.changes.scan()
     const after = monotonicMs()
     this.nextScanMs = after + Math.max(MIN_PERIOD_MS / 2, (after - before) * SCAN_PAUSE_FACTOR)
   }
@@ -116,7 +116,7 @@ export class Watchers {
     let lastSentMs = monotonicMs()
     for (let dueMs = lastSentMs; dueMs < endMs; ) {
       this.scan()
-      const update = watch.say()
+      const update = watch.nextUpdate()
       const now = monotonicMs()
       if (update !== null || now - lastSentMs >= KEEPALIVE_MS) {
         lastSentMs = now

@@ -16,7 +16,7 @@ const LIMITS = limitsFor(1 << 20, false)
 export type Swarm = { seeders: Set<number>; leechers: Set<number>; name: string | null; seconds: number }
 
 /** A swarm table and its expected contents. */
-export class World {
+export class SwarmModel {
   readonly store = new Store(allocate(LIMITS, true))
   readonly swarms = new Map<number, Swarm>()
   private readonly apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
@@ -75,8 +75,8 @@ export class World {
   }
 
   publish(n: number, name: string): void {
-    const facts = { sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, private: false, byToken: true }
-    const record = publicationRecord(hashOf(n), { name, ...facts })
+    const metadata = { sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, private: false, byToken: true }
+    const record = publicationRecord(hashOf(n), { name, ...metadata })
     this.batch((writer) => writer.addPublications(0, [record], 1))
     Object.assign(this.swarm(n), { name, seconds: Math.floor(this.timeMs / 1000) })
   }
@@ -117,8 +117,8 @@ export const step = fc.oneof(
   }),
 )
 export type Step = typeof step extends fc.Arbitrary<infer T> ? T : never
-export function walk(world: World, steps: readonly Step[]): void {
+export function applySteps(model: SwarmModel, steps: readonly Step[]): void {
   for (const each of steps)
-    if (each.kind === 'publish') world.publish(each.n, each.name)
-    else world.peer(each.n, each.port, each.kind)
+    if (each.kind === 'publish') model.publish(each.n, each.name)
+    else model.peer(each.n, each.port, each.kind)
 }

@@ -86,8 +86,8 @@ export class MessageCodec implements RequestCodec, Waiter {
 
   show(presented: PresentedCredential): void {
     const { passkey, signed } = this.credential
-    if (signed !== null) presented.signedCall(signed)
-    else if (passkey !== '') presented.passkeyIn(passkey, 0, passkey.length)
+    if (signed !== null) presented.parseSignedCall(signed)
+    else if (passkey !== '') presented.parsePasskeyText(passkey, 0, passkey.length)
   }
 
   announced(

@@ -10,16 +10,16 @@ import { APPLIED, type Outcome } from '../../threads/outcome.ts'
 import { type ProducerBuffers, producerBuffers } from '../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { LocalReplica } from './local-replica.case.ts'
-import { Packets } from './protocol/packet.ts'
-import { Pending } from './protocol/pending.ts'
+import { PacketHandler } from './protocol/packet.ts'
+import { PendingCommits } from './protocol/pending.ts'
 import { type Counts, counterBuffer, countsOf } from './socket/counters.ts'
 import { ADDRESS_WORDS, AF_INET, AF_INET6, Inbox, Outbox, RECEIVE_BYTES } from './socket/slots.ts'
 
 export type PacketBench = {
-  readonly packets: Packets
-  readonly pending: Pending
+  readonly packets: PacketHandler
+  readonly pending: PendingCommits
   readonly ring: ChangeRing
-  readonly touches: WordRing
+  readonly refreshes: WordRing
   readonly counts: Counts
   readonly ids: ConnectionIds
   /**
@@ -30,49 +30,49 @@ export type PacketBench = {
   /** Delivers the outcome of the oldest pending change. Returns its response, or null if there is none. */
   resolve(outcome: Outcome): Uint8Array | null
   /** Number of changes that wait for an outcome. */
-  readonly parked: number
+  readonly pendingCount: number
   begin(nowMs: number, intervalSeconds: number, storeFull?: boolean): void
 }
 
 export type PacketBenchOptions = {
   /** The caller's own rings. The caller applies their content. */
   readonly producer?: ProducerBuffers
-  readonly answerBytes?: number
+  readonly maxResponseBytes?: number
   readonly requestTimeoutMs?: number
   readonly seed?: number
   /** Words of routing data per datagram on the sockets that are served (socket/slots.ts). */
   readonly routeWords?: number
   /** The rate limiter. Null disables rate limiting. */
-  readonly budget?: RateLimiter | null
+  readonly rateLimiter?: RateLimiter | null
 }
 
 /** Creates a packet handler over the caller's store. */
 export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions = {}): PacketBench {
-  const { answerBytes = 1200, requestTimeoutMs = 3500, seed = 1, routeWords = 0, budget = null } = options
+  const { maxResponseBytes = 1200, requestTimeoutMs = 3500, seed = 1, routeWords = 0, rateLimiter = null } = options
   const producer = options.producer ?? producerBuffers(1024, 1024)
   const store = new Store(buffers)
   const ring = new ChangeRing(producer.changes)
-  const touches = new WordRing(producer.refreshes)
-  const pending = new Pending(ring.slots, ring.tail, routeWords)
+  const refreshes = new WordRing(producer.refreshes)
+  const pending = new PendingCommits(ring.slots, ring.tail, routeWords)
   const counts = countsOf(counterBuffer())
   const ids = new ConnectionIds(store)
   const announcer = new Announcer(store, seed)
-  const packets = new Packets({
+  const packets = new PacketHandler({
     store,
     announcer,
     ids,
     ring,
-    touches,
+    refreshes,
     pending,
     counts,
     seed,
-    answerBytes,
+    maxResponseBytes,
     requestTimeoutMs,
-    budget,
+    rateLimiter,
   })
   packets.begin(0, 1800, 0, false)
   const boxes = { 4: new Inbox(4, 1), 6: new Inbox(6, 1) }
-  const outs = { 4: new Outbox(4, 1, answerBytes), 6: new Outbox(6, 1, answerBytes) }
+  const outs = { 4: new Outbox(4, 1, maxResponseBytes), 6: new Outbox(6, 1, maxResponseBytes) }
   let resolved = ring.tail
   const takeResponse = (outbox: Outbox, length: number): Uint8Array | null => {
     outbox.count = 0
@@ -82,7 +82,7 @@ export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions =
     packets,
     pending,
     ring,
-    touches,
+    refreshes,
     counts,
     ids,
     handle(datagram, address, port) {
@@ -103,9 +103,9 @@ export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions =
       if (slot < 0) return null
       resolved = (resolved + 1) | 0
       const outbox = outs[pending.sockets[slot] === 0 ? 4 : 6]
-      return takeResponse(outbox, packets.release(slot, outcome, outbox))
+      return takeResponse(outbox, packets.completePending(slot, outcome, outbox))
     },
-    get parked() {
+    get pendingCount() {
       return pending.count
     },
     begin(nowMs, intervalSeconds, storeFull = false) {
@@ -149,8 +149,8 @@ export function fuzzDatagram({ bench, replica }: ReturnType<typeof fuzzBench>, b
       throw new Error('amplification: the response is larger than the unauthenticated request')
   }
   bench.ring.publish()
-  bench.touches.publish()
-  if (bench.parked === 0 || mode >>> 6 === 3) return
+  bench.refreshes.publish()
+  if (bench.pendingCount === 0 || mode >>> 6 === 3) return
   replica.step()
   const deferred = bench.resolve(((mode >>> 6) + APPLIED) as Outcome)
   if (deferred !== null && deferred.length > 1200)

@@ -22,19 +22,19 @@ export class LocalReplica {
   readonly controlBuffer = controlBuffer()
   readonly control = new Control(this.controlBuffer)
   /** While true, changes stay in the rings. */
-  holding = false
+  paused = false
   /** The outcome reported for changes. They are applied only if it is APPLIED. */
   outcome: Outcome = APPLIED
   changes = 0
   private readonly apply: EntryApplier
   private readonly writer = new BatchWriter(1 << 20)
-  private readonly lanes: {
+  private readonly socketStates: {
     changes: ChangeRing
-    touches: WordRing
+    refreshes: WordRing
     outcomes: OutcomeRing
     eventFd: number
   }[] = []
-  private readonly touched = new Int32Array(1 << 14)
+  private readonly refreshBuffer = new Int32Array(1 << 14)
   private number = 0
   private timeMs = 1000
   private running: Promise<void> | null = null
@@ -62,9 +62,9 @@ export class LocalReplica {
   }
 
   serve(producer: ProducerBuffers): void {
-    this.lanes.push({
+    this.socketStates.push({
       changes: new ChangeRing(producer.changes),
-      touches: new WordRing(producer.refreshes),
+      refreshes: new WordRing(producer.refreshes),
       outcomes: new OutcomeRing(producer.outcomes),
       eventFd: producer.eventFd,
     })
@@ -78,20 +78,20 @@ export class LocalReplica {
 
   /** Applies the content of each producer's rings as one entry. Returns false if there was nothing to do. */
   step(): boolean {
-    if (this.holding) return false
+    if (this.paused) return false
     let busy = false
-    this.lanes.forEach((lane, producer) => {
-      const { changes, touches, outcomes } = lane
+    this.socketStates.forEach((socketState, producer) => {
+      const { changes, refreshes, outcomes } = socketState
       const first = changes.head
       const ready = Math.min(changes.available(), 4096)
-      const touched = touches.drain(this.touched, 0, this.touched.length)
-      if (ready + touched === 0) return
+      const refreshCount = refreshes.drain(this.refreshBuffer, 0, this.refreshBuffer.length)
+      if (ready + refreshCount === 0) return
       busy = true
       let taken = ready
       if (this.outcome === APPLIED)
         this.commit((writer) => {
           if (ready > 0) taken = writer.addChanges(producer, changes, first, ready)
-          if (touched > 0) writer.addRefreshes(producer, this.touched, touched)
+          if (refreshCount > 0) writer.addRefreshes(producer, this.refreshBuffer, refreshCount)
         })
       changes.take(taken)
       this.changes += taken
@@ -99,7 +99,7 @@ export class LocalReplica {
       outcomes.push(first, taken, this.outcome)
       outcomes.publish()
       if (!outcomes.clearSleepFlag()) return
-      if (lane.eventFd >= 0) writeSync(lane.eventFd, ONE)
+      if (socketState.eventFd >= 0) writeSync(socketState.eventFd, ONE)
       else Atomics.notify(outcomes.control, 32)
     })
     return busy
@@ -122,7 +122,7 @@ export class LocalReplica {
       while (!this.ended) {
         if (this.step()) continue
         const sleep = this.control.sleepReplica(50)
-        if (!this.holding && this.step()) this.control.clearReplicaSleepFlag()
+        if (!this.paused && this.step()) this.control.clearReplicaSleepFlag()
         else if (sleep.async) await sleep.value
         this.control.clearReplicaSleepFlag()
       }

@@ -21,7 +21,7 @@ export class WakeupCoalescer {
   /** The coalescing delay in microseconds. 0 disables coalescing. */
   private readonly delayMicroseconds: number
   private coalescing = false
-  private since = -1
+  private measureStartMs = -1
   private received = 0
   private asleepMs = 0
   /** Datagrams per millisecond in the last measurement without coalescing. */
@@ -35,20 +35,20 @@ export class WakeupCoalescer {
   }
 
   /** Records `n` received datagrams. */
-  note(n: number): void {
+  recordReceived(n: number): void {
     this.received += n
   }
 
   /** Records `ms` milliseconds of idle sleep. */
-  slept(ms: number): void {
+  recordSleep(ms: number): void {
     this.asleepMs += ms
   }
 
   /** Returns how long to delay before the next poll, in microseconds, or 0 for no delay. */
-  rest(nowMs: number): number {
+  nextDelayMicroseconds(nowMs: number): number {
     if (this.delayMicroseconds === 0) return 0
-    if (this.since < 0) this.startMeasuring(nowMs)
-    const elapsedMs = nowMs - this.since
+    if (this.measureStartMs < 0) this.startMeasuring(nowMs)
+    const elapsedMs = nowMs - this.measureStartMs
     if (elapsedMs >= PROBE_MS) {
       if (!this.coalescing) this.decide(nowMs, elapsedMs)
       else if (!this.checked) this.check(nowMs, elapsedMs)
@@ -58,7 +58,7 @@ export class WakeupCoalescer {
   }
 
   private startMeasuring(nowMs: number): void {
-    this.since = nowMs
+    this.measureStartMs = nowMs
     this.received = 0
     this.asleepMs = 0
   }

@@ -67,34 +67,34 @@ export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
   replica.serve(producer)
   const { control } = replica
   const bench = packetBench(replica.buffers, { producer, routeWords: ROUTE_WORDS })
-  const { packets, pending, ring, touches, counts } = bench
+  const { packets, pending, ring, refreshes, counts } = bench
   const { socket, arriving, sent } = socketInMemory()
   const clock = [10_000]
   const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
-  const place = { host, port: 0, trusted, optional: false }
-  const port = new ProxiedPort({ socket, place, counts, answerBytes: 1200, now: () => clock[0]! })
+  const attachment = { host, port: 0, trusted, optional: false }
+  const port = new ProxiedPort({ socket, listener: attachment, counts, maxResponseBytes: 1200, now: () => clock[0]! })
   const outcomes = new OutcomeRing(producer.outcomes)
-  const parts = { sockets: [port.direct, port.group], packets, pending, ring, touches, outcomes, control }
-  const more = { counts, gather: new WakeupCoalescer(0), requestTimeoutMs: 3500, maxWaiting: BATCH, now }
+  const parts = { sockets: [port.direct, port.group], packets, pending, ring, refreshes, outcomes, control }
+  const more = { counts, coalescer: new WakeupCoalescer(0), requestTimeoutMs: 3500, maxWaiting: BATCH, now }
   const localPeers = new LocalPeers(replica.store)
-  const turn = new WorkerLoop({ ...parts, ...more, localPeers })
+  const loop = new WorkerLoop({ ...parts, ...more, localPeers })
   const from = [127, 0, 0, 1]
   /** Delivers datagrams from a proxy at 127.0.0.1:9, runs one iteration and returns the responses. */
-  const ask = (...datagrams: Uint8Array[]): Sent[] => {
+  const exchange = (...datagrams: Uint8Array[]): Sent[] => {
     for (const bytes of datagrams) arriving.push({ from, port: 9, bytes })
-    turn.warm()
-    turn.run()
+    loop.resetIdleSkips()
+    loop.run()
     return sent.splice(0)
   }
   /** Applies the pending changes and returns their responses. */
   const commit = (): Sent[] => {
     replica.step()
-    turn.run()
+    loop.run()
     return sent.splice(0)
   }
   const count = (name: UdpCounter): number => counts[UDP_COUNTERS.indexOf(name)]!
   control.setTenure(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
-  return { replica, control, turn, clock, arriving, sent, ask, commit, count, ids: bench.ids }
+  return { replica, control, loop, clock, arriving, sent, exchange, commit, count, ids: bench.ids }
 }
 
 type From = {
@@ -132,19 +132,19 @@ export const join = (connectionId: bigint, transactionId: number): Uint8Array =>
 export const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hash20(1)] })
 
-export const bare = (sent: readonly Sent[]): string[] =>
+export const describeResponses = (sent: readonly Sent[]): string[] =>
   sent.map(({ bytes }) => {
     const response = decodeUdpResponse(bytes, 4)
     return response.kind === 'refused' ? 'nonsense' : `${response.kind} ${response.transactionId}`
   })
 /** Describes responses that have an SPP header: client, destination and response type. */
-export const headed = (sent: readonly Sent[]): string[] =>
+export const describeSppResponses = (sent: readonly Sent[]): string[] =>
   sent.map(({ bytes }) => {
     const header = new ProxyHeader()
     if (header.read(bytes, 0, bytes.length) !== SPP_BYTES || header.kind !== SPP) return 'bare'
     const at = (o: number): string =>
       isMapped(header.addresses, o) ? [...header.addresses.subarray(o + 12, o + 16)].join('.') : 'v6'
-    const [response] = bare([{ to: '', bytes: bytes.subarray(SPP_BYTES) }])
+    const [response] = describeResponses([{ to: '', bytes: bytes.subarray(SPP_BYTES) }])
     return `${at(0)}:${header.clientPort} via ${at(16)}:${header.destinationPort}: ${response}`
   })
 export const idOf = ([sent]: readonly Sent[]): bigint => {

@@ -16,13 +16,13 @@ import type { ProxiedListener } from './socket/open.ts'
 import type { UdpWorkerConfig, UdpWorkerStartup, WorkerLimits } from './worker-messages.ts'
 import { UdpOpenError } from './socket/socket.ts'
 import type { XdpAttachment } from './xdp/attach.ts'
-import { shareOf } from './xdp/assignment.ts'
+import { assignmentOf } from './xdp/assignment.ts'
 
 /**
  * Young generation size of a worker's heap, in MiB. Workers allocate very little, and V8 would otherwise let
  * garbage grow to 48 MiB.
  */
-const YOUNG_MIB = 3
+const YOUNG_GENERATION_MIB = 3
 /** Interval between checks for dropped datagrams, in milliseconds. */
 const LOSS_CHECK_MS = 1000
 
@@ -31,7 +31,7 @@ export { UdpOpenError } from './socket/socket.ts'
 const UDP_LIMITS: WorkerLimits = {
   requestTimeoutMs: 3500,
   waiting: 4096,
-  answerBytes: 1200,
+  maxResponseBytes: 1200,
   batch: 128,
   receiveBufferBytes: 16 << 20,
   sendBufferBytes: 16 << 20,
@@ -77,9 +77,9 @@ export type UdpWorkers = {
   /** Returns the counters (socket/counters.ts), summed over all workers. */
   counters(): Record<UdpCounter, number>
   /** The number of queues served by AF_XDP, and the reasons why others are not. */
-  readonly xdp: { readonly queues: number; readonly faults: readonly string[] }
+  readonly xdp: { readonly queues: number; readonly errors: readonly string[] }
   /** Returns warnings that name the busiest networks while datagrams are being dropped. */
-  floods(): string[]
+  floodWarnings(): string[]
   /** The top-talker buffers (budget/talkers.ts), one per worker. */
   readonly talkers: readonly SharedArrayBuffer[]
   /** Completes pending requests, closes the sockets and ends the threads. */
@@ -114,9 +114,9 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   if (producers.some(({ eventFd }) => eventFd >= 0 !== native))
     throw new RangeError('UDP workers must have an eventfd if and only if they use native sockets')
   const { xdp = null } = options
-  const xdpHandle = xdp === null ? null : (await import('./xdp/map-sync.ts')).hold(xdp, hosts, options.buffers)
+  const xdpHandle = xdp === null ? null : (await import('./xdp/map-sync.ts')).startMapSync(xdp, hosts, options.buffers)
   const port = await freePort(hosts, options.port).catch((error) => {
-    xdpHandle?.letGo()
+    xdpHandle?.detach()
     throw error
   })
   const stopBuffer = new SharedArrayBuffer(4)
@@ -128,15 +128,15 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     stopping = true
     clearInterval(lossTimer)
     Atomics.store(new Int32Array(stopBuffer), 0, 1)
-    for (const { orders } of running) wake(orders.producer)
+    for (const { config } of running) wake(config.producer)
     await Promise.all(running.map(({ ended }) => ended))
-    xdpHandle?.letGo()
+    xdpHandle?.detach()
   }
   const failed = Promise.race(
-    running.map(async ({ ended, orders }) => {
+    running.map(async ({ ended, config }) => {
       const error = await ended
       if (stopping && error === null) return new Promise<never>(() => {})
-      return error ?? new Error(`thread ${orders.name} exited unexpectedly`)
+      return error ?? new Error(`thread ${config.name} exited unexpectedly`)
     }),
   )
   let startup: Started[]
@@ -146,8 +146,8 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     await stop()
     throw error
   }
-  const counts = running.map(({ orders }) => countsOf(orders.counters))
-  const talkers = running.map(({ orders }) => orders.talkers)
+  const counts = running.map(({ config }) => countsOf(config.counters))
+  const talkers = running.map(({ config }) => config.talkers)
   const losses = new PacketLossWarning()
   lossTimer = setInterval(() => {
     const now = monotonicMs()
@@ -160,9 +160,9 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     counters: () => withDenied(sumCounters(counts), xdpHandle?.dropped() ?? 0),
     xdp: {
       queues: startup.reduce((sum, { xdp }) => sum + xdp.queues, 0),
-      faults: startup.flatMap(({ xdp }) => (xdp.fault === '' ? [] : [xdp.fault])),
+      errors: startup.flatMap(({ xdp }) => (xdp.error === '' ? [] : [xdp.error])),
     },
-    floods: () => losses.warnings(),
+    floodWarnings: () => losses.warnings(),
     talkers,
     stop,
     failed,
@@ -188,7 +188,7 @@ const configOf = (options: UdpOptions, i: number, { native, ...shared }: Shared)
   name: `skep-udp-${i}`,
   hosts: options.hosts,
   proxied: i === 0 ? (options.proxied ?? null) : null,
-  xdp: shareOf(options.xdp ?? null, i, options.producers.length),
+  xdp: assignmentOf(options.xdp ?? null, i, options.producers.length),
   reusePort: options.producers.length > 1,
   useDgram: !native,
   seed: randomInt(1, 2 ** 31),
@@ -202,34 +202,34 @@ const configOf = (options: UdpOptions, i: number, { native, ...shared }: Shared)
 type Started = Extract<UdpWorkerStartup, { kind: 'ready' }>
 
 type Running = {
-  readonly orders: UdpWorkerConfig
+  readonly config: UdpWorkerConfig
   /** Resolves when the sockets are open, and rejects if they cannot be opened. */
   readonly started: Promise<Started>
   /** Resolves when the thread has ended, with its error or null. */
   readonly ended: Promise<Error | null>
 }
 
-function start(orders: UdpWorkerConfig): Running {
+function start(config: UdpWorkerConfig): Running {
   const worker = new Worker(new URL('./worker.ts', import.meta.url), {
-    workerData: orders,
-    name: orders.name,
-    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MIB },
+    workerData: config,
+    name: config.name,
+    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
   })
   const ended = new Promise<Error | null>((resolve) => {
-    worker.once('error', (cause) => resolve(new Error(`thread ${orders.name} failed`, { cause })))
+    worker.once('error', (cause) => resolve(new Error(`thread ${config.name} failed`, { cause })))
     worker.once('exit', () => resolve(null))
   })
   const started = new Promise<Started>((resolve, reject) => {
     worker.once('message', (startup: UdpWorkerStartup) => {
       if (startup.kind === 'ready') resolve(startup)
       else {
-        const flag = startup.port === orders.port ? 'udp-port' : 'proxied-udp-port'
+        const flag = startup.port === config.port ? 'udp-port' : 'proxied-udp-port'
         reject(new UdpOpenError(startup.code, startup.host, startup.port, 'bind', flag))
       }
     })
-    ended.then((error) => reject(error ?? new Error(`thread ${orders.name} exited before it was ready`)))
+    ended.then((error) => reject(error ?? new Error(`thread ${config.name} exited before it was ready`)))
   })
-  return { orders, started, ended }
+  return { config, started, ended }
 }
 
 function wake(producer: ProducerBuffers): void {

@@ -20,17 +20,17 @@ import { AF_INET, Inbox, Outbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 import { WorkerLoop } from './worker-loop.ts'
 
-type Refused = Extract<ReturnType<typeof decodeUdpResponse>, { kind: 'refused' }>
+type InvalidResponse = Extract<ReturnType<typeof decodeUdpResponse>, { kind: 'refused' }>
 
 const BATCH = 16
-const ANSWER_BYTES = 1200
+const MAX_RESPONSE_BYTES = 1200
 
 /** Creates a socket that receives what is put into `arriving` and records what is sent. */
 function socketInMemory() {
   const arriving: Uint8Array[] = []
   const sent: Uint8Array[] = []
   const inbox = new Inbox(4, BATCH)
-  const outbox = new Outbox(4, BATCH, ANSWER_BYTES)
+  const outbox = new Outbox(4, BATCH, MAX_RESPONSE_BYTES)
   const socket: UdpSocket = {
     ...{ family: 4, port: 6969, receiveBufferBytes: 0, inbox, outbox, sendErrors: 0 },
     receive() {
@@ -65,28 +65,28 @@ function socketInMemory() {
 function worker(replica = new LocalReplica(16 << 20)) {
   const producer = producerBuffers(256, 256)
   replica.serve(producer)
-  const { packets, pending, ring, touches, counts } = packetBench(replica.buffers, { producer })
+  const { packets, pending, ring, refreshes, counts } = packetBench(replica.buffers, { producer })
   const { socket, arriving, sent } = socketInMemory()
   const { control } = replica
   const clock = [0]
   const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
   const outcomes = new OutcomeRing(producer.outcomes)
-  const parts = { sockets: [socket], packets, pending, ring, touches, outcomes, control, counts }
-  const turn = new WorkerLoop({
+  const parts = { sockets: [socket], packets, pending, ring, refreshes, outcomes, control, counts }
+  const loop = new WorkerLoop({
     ...parts,
-    gather: new WakeupCoalescer(0),
+    coalescer: new WakeupCoalescer(0),
     requestTimeoutMs: 3500,
     maxWaiting: BATCH,
     now,
   })
-  const answers = () => sent.splice(0).map((bytes) => decodeUdpResponse(bytes, 4))
+  const responses = () => sent.splice(0).map((bytes) => decodeUdpResponse(bytes, 4))
   /** Delivers the requests, runs one iteration and returns the responses. */
-  const ask = (...requests: Uint8Array[]) => {
+  const exchange = (...requests: Uint8Array[]) => {
     arriving.push(...requests)
-    turn.run()
-    return answers()
+    loop.run()
+    return responses()
   }
-  return { replica, control, turn, arriving, clock, answers, ask, counts }
+  return { replica, control, loop, arriving, clock, responses, exchange, counts }
 }
 
 const connect = (transactionId: number): Uint8Array => encodeRequest({ kind: 'connect', transactionId })
@@ -101,132 +101,132 @@ const refresh = (connectionId: bigint, transactionId: number): Uint8Array =>
 const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hash20(1)] })
 
-const summarize = (answers: readonly (UdpResponse | Refused)[]): string[] =>
-  answers.flatMap((response) =>
+const summarize = (responses: readonly (UdpResponse | InvalidResponse)[]): string[] =>
+  responses.flatMap((response) =>
     response.kind === 'refused' ? [] : [`${response.kind} ${response.transactionId}`],
   )
-const idOf = (answers: readonly (UdpResponse | Refused)[]): bigint =>
-  answers.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
+const idOf = (responses: readonly (UdpResponse | InvalidResponse)[]): bigint =>
+  responses.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
 
 test('if the lease expires while queued requests are handled, each gets one response and each change is made once', () => {
-  const { replica, control, turn, clock, answers, ask } = worker()
-  const id = idOf(ask(connect(1)))
+  const { replica, control, loop, clock, responses, exchange } = worker()
+  const id = idOf(exchange(connect(1)))
 
   control.setLeaseUntil(0)
-  assert.deepEqual(ask(join(id, 2), scrape(id, 3), join(id, 4), scrape(id, 5)), [])
+  assert.deepEqual(exchange(join(id, 2), scrape(id, 3), join(id, 4), scrape(id, 5)), [])
 
   // The lease is valid at the start of the iteration and expired when the responses are sent.
   control.setLeaseUntil(1000)
   clock.splice(0, 1, 999, 1001)
-  turn.run()
-  assert.deepEqual(answers(), [])
+  loop.run()
+  assert.deepEqual(responses(), [])
 
   control.setLeaseUntil(Infinity)
-  turn.run()
+  loop.run()
   replica.step()
-  turn.run()
-  assert.deepEqual(summarize(answers()).sort(), ['announce 2', 'announce 4', 'scrape 3', 'scrape 5'])
+  loop.run()
+  assert.deepEqual(summarize(responses()).sort(), ['announce 2', 'announce 4', 'scrape 3', 'scrape 5'])
   assert.equal(replica.changes, 2)
 })
 
 test('retries a refresh while its swarm is being written, and commits it as a change after a timeout', () => {
-  const { replica, turn, clock, answers, ask, counts } = worker()
-  const id = idOf(ask(connect(1)))
-  ask(join(id, 2))
+  const { replica, loop, clock, responses, exchange, counts } = worker()
+  const id = idOf(exchange(connect(1)))
+  exchange(join(id, 2))
   replica.step()
-  turn.run()
-  assert.deepEqual(summarize(answers()), ['announce 2'])
+  loop.run()
+  assert.deepEqual(summarize(responses()), ['announce 2'])
 
   const { torrents } = new Store(replica.buffers)
   // Toggle the seqlock of the first torrent.
   const writing = (): void => void torrents[T_SEQUENCE]!++
   writing()
-  assert.deepEqual(summarize(ask(refresh(id, 2))), [])
-  assert.equal(turn.writerStands, false)
-  turn.run()
-  assert.deepEqual(summarize(answers()), [])
-  assert.equal(turn.writerStands, true)
+  assert.deepEqual(summarize(exchange(refresh(id, 2))), [])
+  assert.equal(loop.writerBlocked, false)
+  loop.run()
+  assert.deepEqual(summarize(responses()), [])
+  assert.equal(loop.writerBlocked, true)
   writing()
-  turn.run()
-  assert.deepEqual(summarize(answers()), ['announce 2'])
-  assert.equal(turn.writerStands, false)
+  loop.run()
+  assert.deepEqual(summarize(responses()), ['announce 2'])
+  assert.equal(loop.writerBlocked, false)
   assert.equal(replica.changes, 1)
   assert.deepEqual([counts[ANNOUNCES], counts[BUSY_SWARMS]], [2, 1])
 
   writing()
-  ask(refresh(id, 2))
+  exchange(refresh(id, 2))
   clock[0] = 25
-  turn.run()
+  loop.run()
   writing()
   replica.step()
-  turn.run()
-  assert.deepEqual(summarize(answers()), ['announce 2'])
+  loop.run()
+  assert.deepEqual(summarize(responses()), ['announce 2'])
   assert.equal(replica.changes, 2)
 })
 
 test('a postponed refresh does not undo a later stopped announce', () => {
-  const { replica, turn, answers, ask } = worker()
-  const id = idOf(ask(connect(1)))
-  ask(join(id, 2))
+  const { replica, loop, responses, exchange } = worker()
+  const id = idOf(exchange(connect(1)))
+  exchange(join(id, 2))
   replica.step()
-  turn.run()
-  answers()
+  loop.run()
+  responses()
   const { torrents } = new Store(replica.buffers)
   torrents[T_SEQUENCE]!++
-  assert.deepEqual(summarize(ask(refresh(id, 2))), [])
-  ask(join(id, 2, EVENT_STOPPED))
+  assert.deepEqual(summarize(exchange(refresh(id, 2))), [])
+  exchange(join(id, 2, EVENT_STOPPED))
   torrents[T_SEQUENCE]!++
   replica.step()
   for (let i = 0; i < 3; i++) {
-    turn.run()
+    loop.run()
     replica.step()
   }
   assert.equal(new Store(replica.buffers).peerCount, 0)
-  assert.deepEqual(summarize(answers()), ['announce 2'])
+  assert.deepEqual(summarize(responses()), ['announce 2'])
 })
 
 test('without a leader, serves connects and queues announces and scrapes', () => {
-  const { replica, control, turn, answers, ask } = worker()
+  const { replica, control, loop, responses, exchange } = worker()
   control.setLeaseUntil(0)
-  const first = ask(connect(1))
+  const first = exchange(connect(1))
   assert.deepEqual(summarize(first), ['connect 1'])
   const id = idOf(first)
-  assert.deepEqual(summarize(ask(join(id, 2), connect(3), scrape(id, 4), connect(5))), [
+  assert.deepEqual(summarize(exchange(join(id, 2), connect(3), scrape(id, 4), connect(5))), [
     'connect 3',
     'connect 5',
   ])
-  assert.deepEqual(summarize(ask(scrape(id, 6))), [])
+  assert.deepEqual(summarize(exchange(scrape(id, 6))), [])
   control.setLeaseUntil(Infinity)
-  turn.run()
+  loop.run()
   replica.step()
-  turn.run()
-  assert.deepEqual(summarize(answers()).sort(), ['announce 2', 'scrape 4', 'scrape 6'])
+  loop.run()
+  assert.deepEqual(summarize(responses()).sort(), ['announce 2', 'scrape 4', 'scrape 6'])
 })
 
 test('applies the current settings to requests that waited for the replica to catch up', () => {
-  const { replica, control, turn, answers, ask } = worker()
-  const id = idOf(ask(connect(1)))
+  const { replica, control, loop, responses, exchange } = worker()
+  const id = idOf(exchange(connect(1)))
   control.setLeaseUntil(0)
-  assert.deepEqual(ask(join(id, 2)), [])
+  assert.deepEqual(exchange(join(id, 2)), [])
   replica.propose(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
   replica.propose(settingsEntry({ passkeys: 'required' }))
   control.setLeaseUntil(Infinity)
-  turn.run()
-  assert.deepEqual(summarize(answers()), ['error 2'])
+  loop.run()
+  assert.deepEqual(summarize(responses()), ['error 2'])
 })
 
 test('responds exactly once to a connect whose lease expires before sending', () => {
-  const { control, turn, clock, answers, ask } = worker()
-  const id = idOf(ask(connect(1)))
+  const { control, loop, clock, responses, exchange } = worker()
+  const id = idOf(exchange(connect(1)))
   control.setLeaseUntil(1000)
   clock.splice(0, 1, 999, 1001)
-  assert.deepEqual(summarize(ask(scrape(id, 2), connect(3), scrape(id, 4), connect(5))), [
+  assert.deepEqual(summarize(exchange(scrape(id, 2), connect(3), scrape(id, 4), connect(5))), [
     'connect 3',
     'connect 5',
   ])
   control.setLeaseUntil(Infinity)
-  turn.run()
-  assert.deepEqual(summarize(answers()).sort(), ['scrape 2', 'scrape 4'])
+  loop.run()
+  assert.deepEqual(summarize(responses()).sort(), ['scrape 2', 'scrape 4'])
 })
 
 test('serves connects from before bootstrap as soon as the key is known, even without a lease', () => {
@@ -234,30 +234,30 @@ test('serves connects from before bootstrap as soon as the key is known, even wi
   const words = replica.store.control
   const keys = [...words.subarray(C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)]
   words.fill(0, C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)
-  const { control, turn, answers, ask } = worker(replica)
+  const { control, loop, responses, exchange } = worker(replica)
   control.setLeaseUntil(0)
-  assert.deepEqual(ask(connect(1), scrape(0n, 2), connect(3)), [])
-  assert.deepEqual(ask(connect(4)), [])
+  assert.deepEqual(exchange(connect(1), scrape(0n, 2), connect(3)), [])
+  assert.deepEqual(exchange(connect(4)), [])
   words.set(keys, C_ID_KEYS)
-  turn.run()
-  const now = answers()
+  loop.run()
+  const now = responses()
   assert.deepEqual(summarize(now), ['connect 1', 'connect 3', 'connect 4'])
   control.setLeaseUntil(Infinity)
-  assert.deepEqual(summarize(ask(scrape(idOf(now), 5))), ['scrape 5'])
+  assert.deepEqual(summarize(exchange(scrape(idOf(now), 5))), ['scrape 5'])
 })
 
 test('an ID issued by a long-partitioned replica is valid there after it rejoins', () => {
-  const { replica, control, clock, ask } = worker()
-  const old = idOf(ask(connect(1)))
+  const { replica, control, clock, exchange } = worker()
+  const old = idOf(exchange(connect(1)))
   control.setLeaseUntil(0)
   clock[0] = 600_000
-  const id = idOf(ask(connect(2)))
+  const id = idOf(exchange(connect(2)))
   // The rest of the cluster advanced in the meantime.
   for (let ms = 0; ms < 10 * WINDOW_MS; ms += 2000) replica.advance(2000)
   control.setLeaseUntil(Infinity)
   clock[0] = 630_000
-  assert.deepEqual(summarize(ask(scrape(id, 3))), ['scrape 3'])
-  assert.deepEqual(summarize(ask(scrape(id + 1n, 4))), [])
+  assert.deepEqual(summarize(exchange(scrape(id, 3))), ['scrape 3'])
+  assert.deepEqual(summarize(exchange(scrape(id + 1n, 4))), [])
   clock[0] = 600_000 + 2 * WINDOW_MS
-  assert.deepEqual(summarize(ask(scrape(id, 5), scrape(old, 6))), [])
+  assert.deepEqual(summarize(exchange(scrape(id, 5), scrape(old, 6))), [])
 })

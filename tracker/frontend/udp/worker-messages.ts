@@ -3,7 +3,7 @@
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
 import type { ProxiedListener } from './socket/open.ts'
-import type { XdpOpened, XdpShare } from './xdp/assignment.ts'
+import type { OpenXdpQueues, XdpAssignment } from './xdp/assignment.ts'
 
 export type WorkerLimits = {
   /** Maximum time that a request waits for its commit or for a leader, in milliseconds. */
@@ -11,7 +11,7 @@ export type WorkerLimits = {
   /** Maximum number of requests queued per listening address while there is no leader. */
   readonly waiting: number
   /** Maximum response size in bytes: an even number from 576 to 1472. */
-  readonly answerBytes: number
+  readonly maxResponseBytes: number
   /** Maximum number of datagrams per system call. */
   readonly batch: number
   /** Receive and send buffer sizes of each socket, in bytes. */
@@ -38,7 +38,7 @@ export type UdpWorkerConfig = {
   /**
    * The AF_XDP interface queues that this worker reads in addition to its sockets. Null if there are none.
    */
-  readonly xdp: XdpShare | null
+  readonly xdp: XdpAssignment | null
   readonly reusePort: boolean
   readonly useDgram: boolean
   readonly seed: number
@@ -60,7 +60,7 @@ export type UdpWorkerStartup =
       /** The bound port for proxies, or 0 if there is none. */
       readonly proxiedPort: number
       /** The queues served by AF_XDP, and the reason why others are not. */
-      readonly xdp: Pick<XdpOpened, 'queues' | 'fault'>
+      readonly xdp: Pick<OpenXdpQueues, 'queues' | 'error'>
     }
   | {
       readonly kind: 'refused'

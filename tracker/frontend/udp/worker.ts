@@ -13,17 +13,17 @@ import { Control, monotonicMs, STOPPING } from '../../threads/state.ts'
 import { countsOf, SLEEPS, XDP_QUEUES_NOW } from './socket/counters.ts'
 import type { EventSocket } from './socket/dgram.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
-import { Guard } from './filter/sender-filter.ts'
+import { SenderFilter } from './filter/sender-filter.ts'
 import { LocalPeers } from './filter/local-peers.ts'
 import { openAll } from './socket/open.ts'
 import type { UdpWorkerConfig, UdpWorkerStartup } from './worker-messages.ts'
-import { Packets } from './protocol/packet.ts'
-import { Pending } from './protocol/pending.ts'
+import { PacketHandler } from './protocol/packet.ts'
+import { PendingCommits } from './protocol/pending.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
 import { ROUTE_WORDS } from './socket/slots.ts'
 import { UdpOpenError, type UdpSocket } from './socket/socket.ts'
-import { LONGEST_SLEEP_MS, WorkerLoop } from './worker-loop.ts'
-import { NO_XDP, type XdpOpened } from './xdp/assignment.ts'
+import { MAX_SLEEP_MS, WorkerLoop } from './worker-loop.ts'
+import { NO_XDP, type OpenXdpQueues } from './xdp/assignment.ts'
 
 /** How long to yield the core to the replica thread when it is writing a requested swarm, in microseconds. */
 const WRITER_YIELD_MICROSECONDS = 50
@@ -35,45 +35,45 @@ function createLoop(
   opened: readonly UdpSocket[],
   proxied: UdpSocket | null,
   outcomes: OutcomeRing,
-  gather: WakeupCoalescer,
+  coalescer: WakeupCoalescer,
 ): WorkerLoop {
   const { limits, producer } = config
   const store = new Store(config.store)
   const ring = new ChangeRing(producer.changes)
-  const touches = new WordRing(producer.refreshes)
+  const refreshes = new WordRing(producer.refreshes)
   const counts = countsOf(config.counters)
   const sockets = [...opened]
   if (proxied !== null) {
-    const parts = { place: config.proxied!, counts, answerBytes: limits.answerBytes, now: monotonicMs }
+    const parts = { listener: config.proxied!, counts, maxResponseBytes: limits.maxResponseBytes, now: monotonicMs }
     const { direct, group } = new ProxiedPort({ socket: proxied, ...parts })
     sockets.push(direct, group)
   }
-  const guard = new Guard(counts, store, { ...limits, ...config })
-  const pending = new Pending(ring.slots, ring.tail, proxied === null ? 0 : ROUTE_WORDS)
-  const packets = new Packets({
+  const senderFilter = new SenderFilter(counts, store, { ...limits, ...config })
+  const pending = new PendingCommits(ring.slots, ring.tail, proxied === null ? 0 : ROUTE_WORDS)
+  const packets = new PacketHandler({
     store,
     announcer: new Announcer(store, config.seed),
     ids: new ConnectionIds(store),
     ring,
-    touches,
+    refreshes,
     pending,
     counts,
     seed: ~config.seed,
-    answerBytes: limits.answerBytes,
+    maxResponseBytes: limits.maxResponseBytes,
     requestTimeoutMs: limits.requestTimeoutMs,
-    budget: guard.changes,
+    rateLimiter: senderFilter.rateLimiter,
   })
   return new WorkerLoop({
     sockets,
     packets,
     pending,
     ring,
-    touches,
+    refreshes,
     outcomes,
     control: new Control(config.control),
     counts,
-    gather,
-    guard,
+    coalescer,
+    senderFilter,
     localPeers: new LocalPeers(store),
     requestTimeoutMs: limits.requestTimeoutMs,
     maxWaiting: limits.waiting,
@@ -93,7 +93,7 @@ function shutdownSignal(config: UdpWorkerConfig): () => boolean {
 
 /** Runs the loop with batched system calls. Blocks this thread until shutdown. */
 async function runBatched(config: UdpWorkerConfig): Promise<void> {
-  const { openUdp, Poller, sleepMicroseconds: rest } = await import('./socket/mmsg.ts')
+  const { openUdp, Poller, sleepMicroseconds: sleep } = await import('./socket/mmsg.ts')
   const { setSchedulerSlice } = await import('../../native/scheduler.ts')
   if (config.limits.sliceNanoseconds > 0) setSchedulerSlice(config.limits.sliceNanoseconds)
   const { sockets, proxied, all } = await openAll(config, openUdp)
@@ -105,52 +105,52 @@ async function runBatched(config: UdpWorkerConfig): Promise<void> {
   const outcomes = new OutcomeRing(config.producer.outcomes)
   const counts = countsOf(config.counters)
   counts[XDP_QUEUES_NOW] = xdp.queues
-  const gather = new WakeupCoalescer(config.limits.batchDelayMicroseconds)
-  const turn = createLoop(config, [...sockets, ...xdp.sockets], proxied, outcomes, gather)
+  const coalescer = new WakeupCoalescer(config.limits.batchDelayMicroseconds)
+  const loop = createLoop(config, [...sockets, ...xdp.sockets], proxied, outcomes, coalescer)
   const isStopping = shutdownSignal(config)
   ready(sockets, proxied, xdp)
   let endMs = Infinity
   for (;;) {
-    const busy = turn.run()
-    if (turn.writerStands) rest(WRITER_YIELD_MICROSECONDS)
+    const busy = loop.run()
+    if (loop.writerBlocked) sleep(WRITER_YIELD_MICROSECONDS)
     if (busy) continue
     if (isStopping()) {
       endMs = Math.min(endMs, monotonicMs() + config.limits.requestTimeoutMs)
-      if (turn.drained || monotonicMs() >= endMs) break
+      if (loop.isDrained || monotonicMs() >= endMs) break
     }
     const now = monotonicMs()
-    const microseconds = turn.received > 0 ? gather.rest(now) : 0
+    const microseconds = loop.received > 0 ? coalescer.nextDelayMicroseconds(now) : 0
     if (microseconds > 0) {
       // Outcomes are delayed by the same time. In return, the replica thread need not wake this worker.
-      rest(microseconds)
-      gather.slept(monotonicMs() - now)
+      sleep(microseconds)
+      coalescer.recordSleep(monotonicMs() - now)
       continue
     }
     outcomes.setSleeping(true)
     // Skip the sleep if outcomes have arrived meanwhile and can be served.
-    if (turn.sleepMs < LONGEST_SLEEP_MS || !outcomes.available()) {
+    if (loop.sleepMs < MAX_SLEEP_MS || !outcomes.available()) {
       counts[SLEEPS]!++
       const from = monotonicMs()
-      poller.wait(endMs < Infinity ? DRAIN_SLEEP_MS : turn.sleepMs)
-      gather.slept(monotonicMs() - from)
+      poller.wait(endMs < Infinity ? DRAIN_SLEEP_MS : loop.sleepMs)
+      coalescer.recordSleep(monotonicMs() - from)
     }
     outcomes.setSleeping(false)
-    turn.warm()
+    loop.resetIdleSkips()
   }
   for (const socket of [...all, ...xdp.polled]) socket.close()
 }
 
 /** Runs the loop with node:dgram in the event loop. */
-async function runEvents(config: UdpWorkerConfig): Promise<void> {
+async function runEventLoop(config: UdpWorkerConfig): Promise<void> {
   const { openDgram } = await import('./socket/dgram.ts')
   const { sockets, proxied, all } = await openAll<EventSocket>(config, openDgram)
   const outcomes = new OutcomeRing(config.producer.outcomes)
   const counts = countsOf(config.counters)
-  const turn = createLoop(config, sockets, proxied, outcomes, new WakeupCoalescer(0))
+  const loop = createLoop(config, sockets, proxied, outcomes, new WakeupCoalescer(0))
   const isStopping = shutdownSignal(config)
   const run = () => {
-    turn.warm()
-    while (turn.run());
+    loop.resetIdleSkips()
+    while (loop.run());
   }
   for (const socket of all) socket.listen(run)
   ready(sockets, proxied)
@@ -159,12 +159,12 @@ async function runEvents(config: UdpWorkerConfig): Promise<void> {
     run()
     if (isStopping()) {
       endMs = Math.min(endMs, monotonicMs() + config.limits.requestTimeoutMs)
-      if (turn.drained || monotonicMs() >= endMs) break
+      if (loop.isDrained || monotonicMs() >= endMs) break
     }
     outcomes.setSleeping(true)
-    if (turn.sleepMs === LONGEST_SLEEP_MS && outcomes.available()) continue
+    if (loop.sleepMs === MAX_SLEEP_MS && outcomes.available()) continue
     counts[SLEEPS]!++
-    const timeout = endMs < Infinity ? DRAIN_SLEEP_MS : turn.sleepMs
+    const timeout = endMs < Infinity ? DRAIN_SLEEP_MS : loop.sleepMs
     const sleep = Atomics.waitAsync(outcomes.control, 32, 1, timeout)
     if (sleep.async) await sleep.value
     outcomes.setSleeping(false)
@@ -177,10 +177,10 @@ const postStartup = (startup: UdpWorkerStartup): void => parentPort?.postMessage
 function ready(
   sockets: readonly UdpSocket[],
   proxied: UdpSocket | null,
-  { queues, fault }: XdpOpened = NO_XDP,
+  { queues, error }: OpenXdpQueues = NO_XDP,
 ): void {
   const receiveBufferBytes = sockets.map((socket) => socket.receiveBufferBytes)
-  postStartup({ kind: 'ready', receiveBufferBytes, proxiedPort: proxied?.port ?? 0, xdp: { queues, fault } })
+  postStartup({ kind: 'ready', receiveBufferBytes, proxiedPort: proxied?.port ?? 0, xdp: { queues, error } })
 }
 
 if (parentPort !== null) {
@@ -192,7 +192,7 @@ if (parentPort !== null) {
     // Thread names exist only on Linux.
   }
   try {
-    await (config.useDgram ? runEvents(config) : runBatched(config))
+    await (config.useDgram ? runEventLoop(config) : runBatched(config))
   } catch (error) {
     if (!(error instanceof UdpOpenError)) throw error
     const { code, host, port, message } = error

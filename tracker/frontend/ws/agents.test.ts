@@ -26,16 +26,16 @@ import { webCounts } from './connection/counters.ts'
 class Replica {
   readonly counts = webCounts()
   readonly sockets: AgentSockets
-  refusal = ''
-  stands = true
+  rejectionReason = ''
+  isCredentialValid = true
   nowMs = 0
   private readonly server = createServer()
 
   constructor(id: number, all: Map<number, Replica>) {
     this.sockets = new AgentSockets({
-      ...{ counts: this.counts, now: () => this.nowMs, refusal: () => this.refusal },
-      standing: () => () => this.stands,
-      relay: (to, body) => setImmediate(() => all.get(to)?.sockets.calls.relayed(id, body)),
+      ...{ counts: this.counts, now: () => this.nowMs, rejectionReason: () => this.rejectionReason },
+      captureValidityCheck: () => () => this.isCredentialValid,
+      relay: (to, body) => setImmediate(() => all.get(to)?.sockets.calls.handleRelayed(id, body)),
     })
   }
 
@@ -63,8 +63,8 @@ class Replica {
     const socket = this.dial(AGENT_PROTOCOL)
     await once(socket, 'open')
     socket.send(key)
-    const [called] = (await once(socket, 'message')) as [Buffer]
-    socket.send(noiseRespond(secret, REGISTER_PROLOGUE, called)?.message ?? new Uint8Array(48))
+    const [target] = (await once(socket, 'message')) as [Buffer]
+    socket.send(noiseRespond(secret, REGISTER_PROLOGUE, target)?.message ?? new Uint8Array(48))
     socket.on('message', (data: Buffer) => {
       const { kind, channel, body } = decodeFrame(data)!
       const isEnd = String(body) === 'end'
@@ -80,10 +80,10 @@ class Replica {
     return socket
   }
 
-  async page(who: Uint8Array, options: object = {}): Promise<WebSocket> {
+  async acceptWebUi(identifier: Uint8Array, options: object = {}): Promise<WebSocket> {
     const socket = this.dial(WEB_UI_PROTOCOL, options)
     await once(socket, 'open')
-    socket.send(Uint8Array.of(...who, 33))
+    socket.send(Uint8Array.of(...identifier, 33))
     return socket
   }
 }
@@ -93,8 +93,8 @@ async function cluster(t: TestContext): Promise<readonly [Replica, Replica, Map<
   const [one, other] = [new Replica(1, all), new Replica(2, all)]
   all.set(1, one).set(2, other)
   for (const replica of [one, other]) await replica.open(t)
-  one.sockets.calls.reached([2])
-  other.sockets.calls.reached([1])
+  one.sockets.calls.setReachable([2])
+  other.sockets.calls.setReachable([1])
   return [one, other, all]
 }
 
@@ -110,19 +110,19 @@ test('the web UI reaches an agent on the same or another replica, by key or by p
   const agent = await one.agent(secret)
   agent.send(encodeFrame(FRAME.nameplate, 0, Buffer.from('K3')))
   const byKey = Uint8Array.of(TARGET.key, ...publicKeyOf(secret))
-  for (const [replica, who, kind] of [
+  for (const [replica, identifier, kind] of [
     [one, byKey, TARGET.key],
     [other, byKey, TARGET.key],
     [other, Uint8Array.of(TARGET.nameplate, ...Buffer.from('K3')), TARGET.nameplate],
   ] as const) {
-    const page = await replica.page(who)
-    assert.equal(await nextMessage(page), String.fromCharCode(kind, 33))
-    page.send(Buffer.from('hello'))
-    assert.equal(await nextMessage(page), 'hello')
-    page.send(Buffer.from('end'))
-    assert.deepEqual(await ended(page), [RELAY_CLOSE.code, 'expired'])
+    const webUi = await replica.acceptWebUi(identifier)
+    assert.equal(await nextMessage(webUi), String.fromCharCode(kind, 33))
+    webUi.send(Buffer.from('hello'))
+    assert.equal(await nextMessage(webUi), 'hello')
+    webUi.send(Buffer.from('end'))
+    assert.deepEqual(await ended(webUi), [RELAY_CLOSE.code, 'expired'])
   }
-  assert.equal(one.sockets.agentsNow, 1)
+  assert.equal(one.sockets.agentCount, 1)
 })
 
 test("sanitizes an agent's close code and truncates its reason for the web UI", async (t) => {
@@ -130,17 +130,17 @@ test("sanitizes an agent's close code and truncates its reason for the web UI", 
   const secret = newSecret()
   await one.agent(secret)
   for (const replica of [one, other]) {
-    const page = await replica.page(Uint8Array.of(TARGET.key, ...publicKeyOf(secret)))
-    await nextMessage(page)
-    page.send(Buffer.from('long-reason'))
-    assert.deepEqual(await ended(page), [1011, 'é'.repeat(61)])
+    const webUi = await replica.acceptWebUi(Uint8Array.of(TARGET.key, ...publicKeyOf(secret)))
+    await nextMessage(webUi)
+    webUi.send(Buffer.from('long-reason'))
+    assert.deepEqual(await ended(webUi), [1011, 'é'.repeat(61)])
   }
 })
 
 test('disconnects an agent whose passkey or key is revoked', async (t) => {
   const [one] = await cluster(t)
   const agent = await one.agent(newSecret())
-  one.stands = false
+  one.isCredentialValid = false
   one.nowMs = 60_000
   one.sockets.sweep(one.nowMs)
   assert.equal((await ended(agent))[0], CLOSE.unauthorized)
@@ -149,18 +149,18 @@ test('disconnects an agent whose passkey or key is revoked', async (t) => {
 test('reports an unconnected agent, and ends calls when the agent or its replica disconnects', async (t) => {
   const [one, other] = await cluster(t)
   const secret = newSecret()
-  const who = Uint8Array.of(TARGET.key, ...publicKeyOf(secret))
-  assert.equal((await ended(await other.page(who)))[0], RELAY_CLOSE.agentNotFound)
+  const identifier = Uint8Array.of(TARGET.key, ...publicKeyOf(secret))
+  assert.equal((await ended(await other.acceptWebUi(identifier)))[0], RELAY_CLOSE.agentNotFound)
   const agent = await one.agent(secret)
-  const page = await other.page(who)
-  await nextMessage(page)
+  const webUi = await other.acceptWebUi(identifier)
+  await nextMessage(webUi)
   agent.terminate()
-  assert.equal((await ended(page))[0], 1012)
+  assert.equal((await ended(webUi))[0], 1012)
   // Now the agent's replica becomes unreachable.
   await one.agent(secret)
-  const next = await other.page(who)
+  const next = await other.acceptWebUi(identifier)
   await nextMessage(next)
-  other.sockets.calls.reached([])
+  other.sockets.calls.setReachable([])
   assert.equal((await ended(next))[0], 1012)
 })
 
@@ -168,8 +168,8 @@ test('rejects an agent that cannot prove its key or is not authorized', async (t
   const [one] = await cluster(t)
   const impostor = await one.agent(newSecret(), publicKeyOf(newSecret()))
   assert.equal(impostor.readyState === impostor.OPEN, false)
-  assert.equal(one.sockets.agentsNow, 0)
-  one.refusal = 'no passkey'
+  assert.equal(one.sockets.agentCount, 0)
+  one.rejectionReason = 'no passkey'
   const refused = one.dial(AGENT_PROTOCOL)
   assert.deepEqual(await ended(refused), [CLOSE.unauthorized, 'no passkey'])
   assert.equal(one.counts.agentsRefused, 1)
@@ -177,9 +177,9 @@ test('rejects an agent that cannot prove its key or is not authorized', async (t
 
 test('closes web UI connections that are cross-origin, malformed or idle', async (t) => {
   const [one] = await cluster(t)
-  const who = Uint8Array.of(TARGET.key, ...publicKeyOf(newSecret()))
-  assert.equal((await ended(await one.page(who, { origin: 'http://evil.example' })))[0], CLOSE.unauthorized)
-  assert.equal((await ended(await one.page(Uint8Array.of(9))))[0], CLOSE.malformed)
+  const identifier = Uint8Array.of(TARGET.key, ...publicKeyOf(newSecret()))
+  assert.equal((await ended(await one.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0], CLOSE.unauthorized)
+  assert.equal((await ended(await one.acceptWebUi(Uint8Array.of(9))))[0], CLOSE.malformed)
   const silent = one.dial(WEB_UI_PROTOCOL)
   await once(silent, 'open')
   one.nowMs = 11_000

@@ -7,24 +7,24 @@ import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { Client } from './connection/peer-registry.ts'
 
-export class JoinLimiter {
+export class ChangeLimiter {
   private readonly store: Store
-  private readonly budget: RateLimiter | null
+  private readonly rateLimiter: RateLimiter | null
 
   /** `perSecond` is the total rate above which the busiest senders are limited. 0 disables rate limiting. */
   constructor(store: Store, perSecond: number, seed: number) {
     this.store = store
-    this.budget = createRateLimiter(perSecond, seed)
+    this.rateLimiter = createRateLimiter(perSecond, seed)
   }
 
   /** Updates the per-address peer limit from the table's fill level. Call periodically. */
   refresh(): void {
-    if (this.budget !== null) this.budget.maxChangesPerAddress = maxPeersPerAddress(this.store)
+    if (this.rateLimiter !== null) this.rateLimiter.maxChangesPerAddress = maxPeersPerAddress(this.store)
   }
 
   /** True if the client may make the change in `record`. `waiting` is the number of uncommitted changes. */
   allows({ from: { v6, words } }: Client, record: Int32Array, waiting: number, nowMs: number): boolean {
-    this.budget?.update(nowMs, waiting)
-    return this.budget?.admit(words[0]!, words[1]!, v6, record[WORD_HASH + 1]!, 1) !== false
+    this.rateLimiter?.update(nowMs, waiting)
+    return this.rateLimiter?.admit(words[0]!, words[1]!, v6, record[WORD_HASH + 1]!, 1) !== false
   }
 }

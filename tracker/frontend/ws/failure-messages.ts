@@ -6,6 +6,6 @@ export const RATE_LIMITED_MESSAGE = 'rate limit exceeded for your address: try a
 export const CANNOT_STORE = 'tracker cannot store this now, try again'
 export const COMMIT_TIMED_OUT = 'tracker could not store this in time'
 
-export const clusterVersionMessage = (level: number): string =>
-  `WebTorrent requires cluster version ${WEBSOCKET_MIN_VERSION}, but the cluster is at version ${level}; it is raised ` +
+export const clusterVersionMessage = (clusterVersion: number): string =>
+  `WebTorrent requires cluster version ${WEBSOCKET_MIN_VERSION}, but the cluster is at version ${clusterVersion}; it is raised ` +
   'automatically some time after all replicas are upgraded (see skep ctl status)'

@@ -12,11 +12,11 @@ import type { ProducerBuffers } from '../../threads/producer.ts'
 import type { RelayEvent, OutgoingRelay } from '../../threads/relay.ts'
 import { Control, monotonicMs } from '../../threads/state.ts'
 import { Sweeper } from '../../threads/sweeper.ts'
-import { isCall } from './relay/forwarding.ts'
-import { AgentGate, type RelayedAgents } from './relay/admission.ts'
+import { isAgentRelayMessage } from './relay/forwarding.ts'
+import { AgentAdmission, type RelayedAgents } from './relay/admission.ts'
 import { AgentSockets } from './relay/sockets.ts'
 import { webCounts } from './connection/counters.ts'
-import { BrowserRegistry } from './connection/peer-registry.ts'
+import { PeerRegistry } from './connection/peer-registry.ts'
 import { type Handshake, type Share, WebSockets } from './connection/server.ts'
 import { WebTracker } from './tracker.ts'
 
@@ -27,7 +27,7 @@ const REFRESH_MS = 1000
  * Fraction of the flood threshold that applies to WebSocket changes, each of which costs as much as eight
  * others.
  */
-const JOINS_SHARE = 1 / 8
+const CHANGE_RATE_FRACTION = 1 / 8
 
 export type WebOptions = {
   readonly store: StoreBuffers
@@ -67,32 +67,32 @@ export async function startWebFrontEnd(options: WebOptions): Promise<WebFrontEnd
 
 class FrontEnd implements WebFrontEnd {
   private readonly counts = webCounts()
-  private readonly roll = new BrowserRegistry()
+  private readonly registry = new PeerRegistry()
   private readonly control: Control
   private readonly tracker: WebTracker
   private readonly sockets: WebSockets
-  private readonly gate: AgentGate
+  private readonly authenticator: AgentAdmission
   private readonly agents: AgentSockets
   private readonly relays: MessagePort
   private readonly requestTimeoutMs: number
   private readonly sweeper: Sweeper
   private readonly refreshTimer: NodeJS.Timeout
-  private working = false
+  private publishScheduled = false
 
   constructor(options: WebOptions, self: { readonly id: number; readonly incarnation: number }) {
     const { relays } = options
-    const { counts, roll } = this
+    const { counts, registry } = this
     this.control = new Control(options.control)
     this.relays = relays
     this.requestTimeoutMs = options.requestTimeoutMs
     this.tracker = new WebTracker({
-      ...{ ...options, self, counts, roll, control: this.control },
+      ...{ ...options, self, counts, registry, control: this.control },
       store: new Store(options.store),
       // A client could announce the info_hash that marks agent relay messages, so never forward that one.
       relay: (to, body) => {
-        if (!isCall(body)) relays.postMessage({ to, body } satisfies OutgoingRelay)
+        if (!isAgentRelayMessage(body)) relays.postMessage({ to, body } satisfies OutgoingRelay)
       },
-      joinsPerSecond: (options.floodThreshold ?? 0) * JOINS_SHARE,
+      changesPerSecond: (options.floodThreshold ?? 0) * CHANGE_RATE_FRACTION,
       seed: (Math.random() * 2 ** 31) | 1,
     })
     this.sockets = new WebSockets({
@@ -101,29 +101,29 @@ class FrontEnd implements WebFrontEnd {
       now: monotonicMs,
       message: (client, text, nowMs) => {
         this.tracker.message(client, text, nowMs)
-        this.worked()
+        this.schedulePublish()
       },
       closed: (client) => this.tracker.closed(client),
     })
-    this.gate = new AgentGate(new Store(options.store), options.relayAgents)
+    this.authenticator = new AgentAdmission(new Store(options.store), options.relayAgents)
     this.agents = new AgentSockets({
       ...{ counts, now: monotonicMs },
-      refusal: (request) => this.gate.refusal(request),
-      standing: () => this.gate.standing(),
+      rejectionReason: (request) => this.authenticator.rejectionReason(request),
+      captureValidityCheck: () => this.authenticator.captureValidityCheck(),
       relay: (to, body) => relays.postMessage({ to, body } satisfies OutgoingRelay),
     })
     relays.on('message', (message: RelayEvent) => {
       if (message.kind === 'reach') {
-        this.tracker.reached(message.members)
-        this.agents.calls.reached(message.members)
-      } else if (message.kind === 'relay' && isCall(message.body))
-        this.agents.calls.relayed(message.from, message.body)
-      else if (message.kind === 'relay') this.tracker.relayed(message.body)
+        this.tracker.setReachable(message.members)
+        this.agents.calls.setReachable(message.members)
+      } else if (message.kind === 'relay' && isAgentRelayMessage(message.body))
+        this.agents.calls.handleRelayed(message.from, message.body)
+      else if (message.kind === 'relay') this.tracker.handleRelayed(message.body)
     })
     this.sweeper = new Sweeper(SWEEP_MS, () => this.sweep())
     this.refreshTimer = setInterval(() => {
-      this.tracker.tend(monotonicMs())
-      this.worked()
+      this.tracker.refreshPeers(monotonicMs())
+      this.schedulePublish()
     }, REFRESH_MS)
   }
 
@@ -139,26 +139,26 @@ class FrontEnd implements WebFrontEnd {
     this.sockets.sweep(nowMs)
     this.agents.sweep(nowMs)
     this.tracker.sweep(nowMs)
-    this.worked()
-    return this.sockets.size + this.agents.size + this.roll.size + this.tracker.pending.size > 0
+    this.schedulePublish()
+    return this.sockets.size + this.agents.size + this.registry.size + this.tracker.pending.size > 0
   }
 
   /** Schedules publishing, so that the changes of one event loop iteration form one batch. */
-  private worked(): void {
-    if (this.working || !this.tracker.pending.unpublished) return
-    this.working = true
+  private schedulePublish(): void {
+    if (this.publishScheduled || !this.tracker.pending.unpublished) return
+    this.publishScheduled = true
     setImmediate(this.publish)
   }
 
   private readonly publish = (): void => {
-    this.working = false
+    this.publishScheduled = false
     this.tracker.pending.publish(this.control)
     this.tracker.pending.watchOutcomes(this.drain)
   }
 
   private readonly drain = (): boolean => {
     const again = this.tracker.drain()
-    this.worked()
+    this.schedulePublish()
     return again
   }
 
@@ -166,9 +166,9 @@ class FrontEnd implements WebFrontEnd {
     return {
       ...this.counts,
       socketsNow: this.sockets.size,
-      browsersNow: this.roll.size,
-      agentsNow: this.agents.agentsNow,
-      agentPagesNow: this.agents.pagesNow,
+      browsersNow: this.registry.size,
+      agentsNow: this.agents.agentCount,
+      agentPagesNow: this.agents.webUiCount,
       pendingNow: this.tracker.pending.size,
       waitingNow: this.tracker.waitingNow,
     }

@@ -15,7 +15,7 @@ import { encodePasskey } from '../auth/passkey.ts'
 import { PresentedCredential } from '../auth/presented-credential.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER } from '../http/local-replica.case.ts'
 import { webCounts } from './connection/counters.ts'
-import { type Browser, BrowserRegistry, type Client } from './connection/peer-registry.ts'
+import { type WebPeer, PeerRegistry, type Client } from './connection/peer-registry.ts'
 import { WebTracker } from './tracker.ts'
 
 const HASH = 'h'.repeat(20)
@@ -23,25 +23,25 @@ const OTHER = 12
 type Message = Record<string, unknown> & { offer?: { sdp: string }; answer?: { sdp: string } }
 
 class FakeClient implements Client {
-  gone = false
+  isClosed = false
   from = { v6: false, words: Int32Array.of(0x01010108, 0, 0, 0) }
-  readonly shown = new PresentedCredential()
+  readonly credential = new PresentedCredential()
   reads = true
-  readonly browsers = new Set<Browser>()
-  readonly heard: Message[] = []
+  readonly peers = new Set<WebPeer>()
+  readonly received: Message[] = []
   send(text: string): boolean {
-    if (this.reads) this.heard.push(JSON.parse(text))
+    if (this.reads) this.received.push(JSON.parse(text))
     return this.reads
   }
-  take(): Message[] {
-    return this.heard.splice(0)
+  takeReceived(): Message[] {
+    return this.received.splice(0)
   }
 }
 
-class World {
+class Fixture {
   readonly replica: LocalReplica
   readonly counts = webCounts()
-  readonly roll = new BrowserRegistry()
+  readonly registry = new PeerRegistry()
   readonly tracker: WebTracker
   readonly relays: { to: number; body: Uint8Array }[] = []
   nowMs = 1000
@@ -51,27 +51,27 @@ class World {
     this.replica = new LocalReplica({ level: 3, ...options })
     t.after(() => this.replica.stop())
     const { store, control, producer } = this.replica
-    const { counts, roll } = this
+    const { counts, registry } = this
     this.tracker = new WebTracker({
-      ...{ store, control, producer, counts, roll, requestTimeoutMs: 3000, maxWaiting, seed: 5 },
+      ...{ store, control, producer, counts, registry, requestTimeoutMs: 3000, maxWaiting, seed: 5 },
       self: { id: MEMBER, incarnation: 1 },
       relay: (to, body) => this.relays.push({ to, body }),
-      joinsPerSecond: 1000,
+      changesPerSecond: 1000,
     })
   }
 
   /** Sends one announce, commits it and returns the messages that the client received. */
-  say(ear: FakeClient, peerId: string, more: object = {}, infoHash = HASH): Message[] {
-    const said = {
+  announce(client: FakeClient, peerId: string, more: object = {}, infoHash = HASH): Message[] {
+    const message = {
       action: 'announce',
       info_hash: infoHash,
       peer_id: peerId.padEnd(20, '-'),
       left: 1,
       ...more,
     }
-    this.tracker.message(ear, JSON.stringify(said), this.nowMs)
+    this.tracker.message(client, JSON.stringify(message), this.nowMs)
     this.settle()
-    return ear.take()
+    return client.takeReceived()
   }
 
   settle(): void {
@@ -81,18 +81,18 @@ class World {
   }
 
   /** Advances cluster time and runs the front end's periodic tasks. */
-  pass(seconds: number): void {
+  advance(seconds: number): void {
     for (let i = 0; i < seconds; i++) {
       this.nowMs += 1000
       this.replica.pass(1000)
       this.tracker.sweep(this.nowMs)
-      this.tracker.tend(this.nowMs)
+      this.tracker.refreshPeers(this.nowMs)
       this.settle()
     }
   }
 
   /** Adds a peer that is connected to another member. */
-  elsewhere(peerId: string): void {
+  addRemotePeer(peerId: string): void {
     const words = new Int32Array(24)
     webRecord(words, PUT, 0, Buffer.from(peerId.padEnd(20, '-')), Buffer.from(HASH))
     const writer = new BatchWriter(4096)
@@ -101,10 +101,10 @@ class World {
     this.replica.propose(batchEntry(0, [writer.bytes()]))
   }
 
-  get counted(): readonly unknown[] {
-    const ear = new FakeClient()
-    this.tracker.message(ear, JSON.stringify({ action: 'scrape', info_hash: HASH }), this.nowMs)
-    const { complete, incomplete } = (ear.heard[0]!.files as Record<string, Message>)[HASH]!
+  get swarmCounts(): readonly unknown[] {
+    const client = new FakeClient()
+    this.tracker.message(client, JSON.stringify({ action: 'scrape', info_hash: HASH }), this.nowMs)
+    const { complete, incomplete } = (client.received[0]!.files as Record<string, Message>)[HASH]!
     return [complete, incomplete]
   }
 }
@@ -115,93 +115,93 @@ const offers = (...sdps: string[]) => ({
 })
 
 test('delivers each offer to one peer and routes answers back', (t) => {
-  const w = new World(t)
+  const w = new Fixture(t)
   const [ann, bob, cleo] = [new FakeClient(), new FakeClient(), new FakeClient()]
-  const [joined] = w.say(ann, 'ann', { left: 0, event: 'started' })
+  const [joined] = w.announce(ann, 'ann', { left: 0, event: 'started' })
   assert.deepEqual([joined!.complete, joined!.incomplete, joined!.interval], [1, 0, 120])
-  w.say(bob, 'bob', { event: 'started' })
-  const [reply, ...others] = w.say(cleo, 'cleo', { event: 'started', ...offers('1', '2', '3') })
+  w.announce(bob, 'bob', { event: 'started' })
+  const [reply, ...others] = w.announce(cleo, 'cleo', { event: 'started', ...offers('1', '2', '3') })
   assert.deepEqual([reply!.complete, reply!.incomplete, others.length], [1, 2, 0])
-  const got = [...ann.take(), ...bob.take()]
+  const got = [...ann.takeReceived(), ...bob.takeReceived()]
   assert.deepEqual(got.map(({ offer }) => offer!.sdp).sort(), ['1', '2'])
   assert.equal(got[0]!.peer_id, 'cleo'.padEnd(20, '-'))
   const answer = { answer: { type: 'answer', sdp: 'yes' }, to_peer_id: got[0]!.peer_id, offer_id: 'x' }
-  assert.deepEqual(w.say(ann, 'ann', answer), [], 'a WebRTC answer gets no response')
+  assert.deepEqual(w.announce(ann, 'ann', answer), [], 'a WebRTC answer gets no response')
   assert.deepEqual(
-    cleo.take().map((m) => [m.answer!.sdp, m.offer_id]),
+    cleo.takeReceived().map((m) => [m.answer!.sdp, m.offer_id]),
     [['yes', 'x']],
   )
-  assert.deepEqual(w.counted, [1, 2], 'a WebRTC answer does not change the swarm')
+  assert.deepEqual(w.swarmCounts, [1, 2], 'a WebRTC answer does not change the swarm')
 })
 
 test('does not send an offer to a peer whose own offer was just received', (t) => {
-  const w = new World(t)
+  const w = new Fixture(t)
   const [ann, bob] = [new FakeClient(), new FakeClient()]
-  w.say(ann, 'ann')
-  w.say(bob, 'bob', offers('1'))
-  assert.equal(ann.take().length, 1)
-  w.say(ann, 'ann', offers('2'))
-  assert.deepEqual(bob.take(), [])
-  w.pass(60)
-  w.say(ann, 'ann', offers('3'))
-  assert.equal(bob.take().length, 1, 'offers are delivered again after the timeout')
+  w.announce(ann, 'ann')
+  w.announce(bob, 'bob', offers('1'))
+  assert.equal(ann.takeReceived().length, 1)
+  w.announce(ann, 'ann', offers('2'))
+  assert.deepEqual(bob.takeReceived(), [])
+  w.advance(60)
+  w.announce(ann, 'ann', offers('3'))
+  assert.equal(bob.takeReceived().length, 1, 'offers are delivered again after the timeout')
 })
 
 test('removes a peer when it stops or its socket closes', (t) => {
-  const w = new World(t)
+  const w = new Fixture(t)
   const [ann, bob] = [new FakeClient(), new FakeClient()]
-  w.say(ann, 'ann')
-  w.say(bob, 'bob')
-  const [reply] = w.say(ann, 'ann', { event: 'stopped' })
+  w.announce(ann, 'ann')
+  w.announce(bob, 'bob')
+  const [reply] = w.announce(ann, 'ann', { event: 'stopped' })
   assert.equal(reply!.incomplete, 1)
   w.tracker.closed(bob)
-  w.pass(1)
-  assert.deepEqual(w.counted, [0, 0])
+  w.advance(1)
+  assert.deepEqual(w.swarmCounts, [0, 0])
 })
 
 test('with two connections of one peer, the newer gets offers, both get answers, and the peer stays until both leave', (t) => {
-  const w = new World(t)
+  const w = new Fixture(t)
   const [first, second, other] = [new FakeClient(), new FakeClient(), new FakeClient()]
-  w.say(first, 'ann')
-  w.say(second, 'ann')
-  w.say(other, 'bob', offers('1'))
-  assert.deepEqual([first.take().length, second.take().length], [0, 1])
-  w.say(other, 'bob', {
+  w.announce(first, 'ann')
+  w.announce(second, 'ann')
+  w.announce(other, 'bob', offers('1'))
+  assert.deepEqual([first.takeReceived().length, second.takeReceived().length], [0, 1])
+  w.announce(other, 'bob', {
     answer: { type: 'answer', sdp: 'x' },
     to_peer_id: 'ann'.padEnd(20, '-'),
     offer_id: 'x',
   })
-  assert.deepEqual([first.take().length, second.take().length], [1, 1])
-  w.say(second, 'ann', { event: 'stopped' })
-  assert.deepEqual(w.counted, [0, 2])
+  assert.deepEqual([first.takeReceived().length, second.takeReceived().length], [1, 1])
+  w.announce(second, 'ann', { event: 'stopped' })
+  assert.deepEqual(w.swarmCounts, [0, 2])
   w.tracker.closed(first)
-  w.pass(1)
-  assert.deepEqual(w.counted, [0, 1])
+  w.advance(1)
+  assert.deepEqual(w.swarmCounts, [0, 1])
 })
 
 test("impersonating connections cannot evict a peer's first connection or remove the peer", (t) => {
-  const w = new World(t)
+  const w = new Fixture(t)
   const [ann, bob] = [new FakeClient(), new FakeClient()]
-  w.say(ann, 'ann')
+  w.announce(ann, 'ann')
   const others = Array.from({ length: 8 }, () => new FakeClient())
-  for (const other of others) w.say(other, 'ann')
-  w.say(ann, 'ann')
-  for (const other of others) w.say(other, 'ann')
+  for (const other of others) w.announce(other, 'ann')
+  w.announce(ann, 'ann')
+  for (const other of others) w.announce(other, 'ann')
   for (const other of others) w.tracker.closed(other)
-  w.pass(1)
-  w.say(bob, 'bob', offers('1'))
-  assert.deepEqual(w.counted, [0, 2])
-  assert.equal(ann.take().length, 1)
+  w.advance(1)
+  w.announce(bob, 'bob', offers('1'))
+  assert.deepEqual(w.swarmCounts, [0, 2])
+  assert.equal(ann.takeReceived().length, 1)
 })
 
 test('relays offers to a peer on another replica only if that replica is reachable', (t) => {
-  const w = new World(t)
+  const w = new Fixture(t)
   const ann = new FakeClient()
-  w.elsewhere('far')
-  w.say(ann, 'ann', offers('1'))
+  w.addRemotePeer('far')
+  w.announce(ann, 'ann', offers('1'))
   assert.equal(w.relays.length, 0)
-  w.tracker.reached([OTHER])
-  w.say(ann, 'ann', offers('2'))
+  w.tracker.setReachable([OTHER])
+  w.announce(ann, 'ann', offers('2'))
   assert.deepEqual(
     w.relays.map(({ to }) => to),
     [OTHER],
@@ -217,90 +217,90 @@ test('relays offers to a peer on another replica only if that replica is reachab
     Buffer.from(HASH + 'ann'.padEnd(20, '-') + far),
     Buffer.from('{"offer_id":"é"}'),
   ])
-  w.tracker.relayed(back)
-  assert.deepEqual(ann.take(), [{ offer_id: 'é' }])
-  w.tracker.relayed(Buffer.concat([Buffer.from(HASH + 'unknown'.padEnd(20, '-') + far), Buffer.from('{}')]))
-  w.tracker.relayed(new Uint8Array(3))
+  w.tracker.handleRelayed(back)
+  assert.deepEqual(ann.takeReceived(), [{ offer_id: 'é' }])
+  w.tracker.handleRelayed(Buffer.concat([Buffer.from(HASH + 'unknown'.padEnd(20, '-') + far), Buffer.from('{}')]))
+  w.tracker.handleRelayed(new Uint8Array(3))
   assert.equal(w.counts.undelivered, 2)
 })
 
 test('rejects announces at cluster version 2 and names the required version', (t) => {
-  const w = new World(t, { level: 2 })
-  const [reply] = w.say(new FakeClient(), 'ann')
+  const w = new Fixture(t, { level: 2 })
+  const [reply] = w.announce(new FakeClient(), 'ann')
   assert.match(String(reply!['failure reason']), /requires cluster version 3, but the cluster is at version 2/)
   assert.deepEqual([reply!.info_hash, w.replica.store.peerCount], [HASH, 0])
 })
 
 test('rejects a denied torrent and removes its connected peers', (t) => {
-  const w = new World(t)
+  const w = new Fixture(t)
   const ann = new FakeClient()
-  w.say(ann, 'ann')
+  w.announce(ann, 'ann')
   w.replica.propose(accessEntry(DENY, 'add', 0, Buffer.from(HASH)))
-  assert.equal(w.say(ann, 'ann')[0]!['failure reason'], 'info_hash not allowed')
-  w.pass(5)
-  assert.deepEqual([w.counted, ann.browsers.size, w.counts.restored], [[0, 0], 0, 0])
+  assert.equal(w.announce(ann, 'ann')[0]!['failure reason'], 'info_hash not allowed')
+  w.advance(5)
+  assert.deepEqual([w.swarmCounts, ann.peers.size, w.counts.restored], [[0, 0], 0, 0])
 })
 
 test('reports rejected and unknown outcomes, and queues a bounded number of messages without a leader', (t) => {
-  const w = new World(t)
+  const w = new Fixture(t)
   const ann = new FakeClient()
   w.replica.outcome = REFUSED
-  assert.match(String(w.say(ann, 'ann')[0]!['failure reason']), /cannot store this now/)
+  assert.match(String(w.announce(ann, 'ann')[0]!['failure reason']), /cannot store this now/)
   w.replica.outcome = UNKNOWN
-  assert.match(String(w.say(ann, 'ann')[0]!['failure reason']), /could not store this in time/)
+  assert.match(String(w.announce(ann, 'ann')[0]!['failure reason']), /could not store this in time/)
   w.replica.outcome = 1
   w.replica.control.setState(WAITING)
   for (let i = 0; i < 3; i++)
     w.tracker.message(ann, JSON.stringify({ action: 'scrape', info_hash: HASH }), 1000)
   assert.deepEqual(
-    ann.take().map((m) => m['failure reason']),
+    ann.takeReceived().map((m) => m['failure reason']),
     ['tracker has no leader now'],
     'only the message beyond maxWaiting is rejected',
   )
   w.replica.control.setState(1)
   w.tracker.sweep(1001)
-  assert.equal(ann.take().length, 2)
+  assert.equal(ann.takeReceived().length, 2)
 })
 
 test('keeps a peer that does not announce again as long as its socket is open', (t) => {
-  const w = new World(t, { settings: { intervalSeconds: 60, intervalMaxSeconds: 60 } })
+  const w = new Fixture(t, { settings: { intervalSeconds: 60, intervalMaxSeconds: 60 } })
   const ann = new FakeClient()
-  w.say(ann, 'ann')
-  w.pass(600)
-  assert.deepEqual([w.counted, w.counts.restored], [[0, 1], 0])
+  w.announce(ann, 'ann')
+  w.advance(600)
+  assert.deepEqual([w.swarmCounts, w.counts.restored], [[0, 1], 0])
   assert.equal(w.replica.store.counter('joins'), 1)
 })
 
 test('a peer_id that differs only in its first bytes cannot replace another peer', (t) => {
-  const w = new World(t)
+  const w = new Fixture(t)
   const [ann, impostor, bob] = [new FakeClient(), new FakeClient(), new FakeClient()]
-  w.say(ann, 'ann')
-  w.say(impostor, 'Xnn')
-  w.say(impostor, 'Xnn', { event: 'stopped' })
-  w.say(bob, 'bob', offers('1'))
-  assert.deepEqual([ann.take().length, impostor.take().length, w.counted], [1, 0, [0, 2]])
+  w.announce(ann, 'ann')
+  w.announce(impostor, 'Xnn')
+  w.announce(impostor, 'Xnn', { event: 'stopped' })
+  w.announce(bob, 'bob', offers('1'))
+  assert.deepEqual([ann.takeReceived().length, impostor.takeReceived().length, w.swarmCounts], [1, 0, [0, 2]])
 })
 
 test('stores peers again that expired while this replica was partitioned', (t) => {
-  const w = new World(t)
+  const w = new Fixture(t)
   const ann = new FakeClient()
-  w.say(ann, 'ann')
+  w.announce(ann, 'ann')
   w.replica.pass(120_000)
-  assert.deepEqual(w.counted, [0, 0])
-  w.pass(2)
-  assert.deepEqual([w.counted, w.counts.restored], [[0, 1], 1])
+  assert.deepEqual(w.swarmCounts, [0, 0])
+  w.advance(2)
+  assert.deepEqual([w.swarmCounts, w.counts.restored], [[0, 1], 1])
 })
 
 test('removes thousands of closed peers gradually, and all peers with one change at shutdown', (t) => {
-  const w = new World(t, { slots: 256 })
+  const w = new Fixture(t, { slots: 256 })
   const clients = Array.from({ length: 3000 }, () => new FakeClient())
-  for (const [i, ear] of clients.entries()) w.say(ear, `-p${i}`)
-  assert.deepEqual(w.counted, [0, 3000])
-  for (const ear of clients.slice(0, 2000)) w.tracker.closed(ear)
-  const [reply] = w.say(clients[2500]!, '-p2500', { event: 'completed', left: 0 })
+  for (const [i, client] of clients.entries()) w.announce(client, `-p${i}`)
+  assert.deepEqual(w.swarmCounts, [0, 3000])
+  for (const client of clients.slice(0, 2000)) w.tracker.closed(client)
+  const [reply] = w.announce(clients[2500]!, '-p2500', { event: 'completed', left: 0 })
   assert.equal(reply!.complete, 1, 'connected peers are served during the removals')
-  w.pass(20)
-  assert.deepEqual(w.counted, [1, 999])
+  w.advance(20)
+  assert.deepEqual(w.swarmCounts, [1, 999])
   w.tracker.stop(w.nowMs)
   w.settle()
   w.replica.pass(4000)
@@ -308,20 +308,20 @@ test('removes thousands of closed peers gradually, and all peers with one change
 })
 
 test('at the limit on waiting offers, drops the offers of pending announces and rejects announces that wait for a leader', (t) => {
-  const w = new World(t, {}, 1000)
+  const w = new Fixture(t, {}, 1000)
   const offer = { offer: { type: 'offer', sdp: 'x'.repeat(32 * 1024) }, offer_id: 'x' }
   const clients = Array.from({ length: 104 }, () => new FakeClient())
   const all = () => {
-    for (const [i, ear] of clients.entries()) {
-      const said = { action: 'announce', info_hash: HASH, peer_id: `${i}`.padEnd(20, '-'), left: 1 }
-      w.tracker.message(ear, JSON.stringify({ ...said, offers: Array(10).fill(offer) }), w.nowMs)
+    for (const [i, client] of clients.entries()) {
+      const message = { action: 'announce', info_hash: HASH, peer_id: `${i}`.padEnd(20, '-'), left: 1 }
+      w.tracker.message(client, JSON.stringify({ ...message, offers: Array(10).fill(offer) }), w.nowMs)
     }
   }
   all()
   // 102 times 320 KiB is just below 32 MiB.
   assert.equal(w.counts.undelivered, 20)
   w.settle()
-  assert(clients.every((ear) => ear.take()[0]!.action === 'announce'))
+  assert(clients.every((client) => client.takeReceived()[0]!.action === 'announce'))
   w.replica.control.setState(WAITING)
   all()
   assert.deepEqual([w.tracker.waitingNow, w.counts.waitingFull], [102, 2])
@@ -331,53 +331,53 @@ test('at the limit on waiting offers, drops the offers of pending announces and 
 })
 
 test('accounts traffic to a passkey, frees its slot when the socket closes, and removes the peer on revocation', (t) => {
-  const w = new World(t, { level: MAX_CLUSTER_VERSION, settings: { passkeys: 'required' } })
+  const w = new Fixture(t, { level: MAX_CLUSTER_VERSION, settings: { passkeys: 'required' } })
   const { store } = w.replica
   const spare = new Uint8Array(64).fill(3)
   w.replica.propose(addEntry({ kind: 'passkey', name: 'ada', maxPeers: 1, madeSeconds: 1, mark: 1, spare }))
   const { generation, passkeyKey } = credentialKeys(store)
   const ada = () => credentialNamed(store, 'passkey', 'ada')!
   const text = encodePasskey({ ...ada(), key: passkeyKey!, generation })
-  const ear = (): FakeClient => {
+  const client = (): FakeClient => {
     const created = new FakeClient()
-    created.shown.passkeyIn(text, 0, text.length)
+    created.credential.parsePasskeyText(text, 0, text.length)
     return created
   }
-  const heard = (said: Message[]): unknown => said.map((one) => one['failure reason'] ?? one.action)
-  const [ann, bob] = [ear(), ear()]
-  assert.deepEqual(heard(w.say(ann, 'ann', { event: 'started' })), ['announce'])
-  assert.deepEqual(heard(w.say(bob, 'bob', { event: 'started' })), ['too many peers with this passkey'])
-  w.pass(60)
-  w.say(ann, 'ann', { downloaded: 1000, uploaded: 70 })
+  const outcomesOf = (message: Message[]): unknown => message.map((one) => one['failure reason'] ?? one.action)
+  const [ann, bob] = [client(), client()]
+  assert.deepEqual(outcomesOf(w.announce(ann, 'ann', { event: 'started' })), ['announce'])
+  assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'started' })), ['too many peers with this passkey'])
+  w.advance(60)
+  w.announce(ann, 'ann', { downloaded: 1000, uploaded: 70 })
   assert.deepEqual([ada().downloadedBytes, ada().uploadedBytes, ada().peers], [1000, 70, 1])
   w.tracker.closed(ann)
-  w.pass(1)
+  w.advance(1)
   assert.equal(ada().peers, 0)
-  assert.deepEqual(heard(w.say(bob, 'bob', { event: 'started' })), ['announce'])
+  assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'started' })), ['announce'])
   assert.equal(store.webPeerCount, 1)
   w.replica.propose(revokeEntry({ kind: 'passkey', name: 'ada' }))
-  w.pass(17)
+  w.advance(17)
   assert.equal(store.webPeerCount, 0)
 })
 
 test('rate-limits a flood of peers from one address and serves other addresses', (t) => {
-  const w = new World(t, { slots: 8192 }, 1000)
+  const w = new Fixture(t, { slots: 8192 }, 1000)
   let refused = 0
   for (let i = 0; i < 4000; i++) {
     if (i % 100 === 0) w.nowMs += 20
     // Torrents per socket are limited, so a flood uses many sockets.
-    const ear = new FakeClient()
-    const [reply] = w.say(ear, `f${i}`, {}, String(i % 50).padEnd(20, 'x'))
+    const client = new FakeClient()
+    const [reply] = w.announce(client, `f${i}`, {}, String(i % 50).padEnd(20, 'x'))
     if (String(reply!['failure reason']).startsWith('rate limit exceeded')) refused++
     if (i % 100 !== 50) continue
     const honest = new FakeClient()
     honest.from = { v6: false, words: Int32Array.of(0x02020208 + i, 0, 0, 0) }
-    assert.equal(w.say(honest, `h${i}`)[0]!['failure reason'], undefined)
+    assert.equal(w.announce(honest, `h${i}`)[0]!['failure reason'], undefined)
   }
   assert.ok(refused > 2000, `${refused} of 4000`)
   assert.equal(w.counts.refusedFlood, refused)
   assert.equal(
-    w.say(new FakeClient(), 'f1', { event: 'stopped' }, '1'.padEnd(20, 'x'))[0]!['failure reason'],
+    w.announce(new FakeClient(), 'f1', { event: 'stopped' }, '1'.padEnd(20, 'x'))[0]!['failure reason'],
     undefined,
   )
 })

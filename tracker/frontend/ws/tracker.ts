@@ -23,13 +23,13 @@ import type { ProducerBuffers } from '../../threads/producer.ts'
 import { RECORD_WORDS, WordRing } from '../../threads/ring.ts'
 import { type Control, STOPPING } from '../../threads/state.ts'
 import type { WebCounts } from './connection/counters.ts'
-import { JoinLimiter } from './change-limit.ts'
+import { ChangeLimiter } from './change-limit.ts'
 import { NO_OFFERS, offersOf, WaitingOffers } from './offers.ts'
 import { WebPasskeys } from './passkeys.ts'
 import {
   type AnnouncedState,
-  type Browser,
-  type BrowserRegistry,
+  type WebPeer,
+  type PeerRegistry,
   type Client,
   hasRecentSignalFrom,
   noteSignalFrom,
@@ -47,7 +47,7 @@ const SPARE_PEERS = 4
  * Fraction of the change ring that leaves of closed sockets may use. The rest is reserved for connected
  * clients.
  */
-const LEAVES_SHARE = 0.5
+const LEAVE_RING_FRACTION = 0.5
 /** Number of `tend` calls, one per second, that it takes to visit all local peers. */
 const REFRESH_ROUND = 16
 /** Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing. */
@@ -58,7 +58,7 @@ export type WebTrackerOptions = {
   readonly control: Control
   readonly producer: ProducerBuffers
   readonly counts: WebCounts
-  readonly roll: BrowserRegistry
+  readonly registry: PeerRegistry
   /** The member incarnation that owns these sockets. */
   readonly self: { readonly id: number; readonly incarnation: number }
   /** Sends a message for a peer on another member. Delivery is not guaranteed. */
@@ -71,33 +71,33 @@ export type WebTrackerOptions = {
   /**
    * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
    */
-  readonly joinsPerSecond?: number
+  readonly changesPerSecond?: number
 }
 
 type Announce = Extract<WebRequest, { kind: 'announce' }>
 /** A departed peer. Only its key may be known. */
-type DepartedPeer = Pick<Browser, 'key'> & Partial<Pick<Browser, 'speaker' | 'said'>>
-type Waiting = { readonly client: Client; readonly request: WebRequest; readonly sinceMs: number }
+type DepartedPeer = Pick<WebPeer, 'key'> & Partial<Pick<WebPeer, 'activeClient' | 'state'>>
+type WaitingRequest = { readonly client: Client; readonly request: WebRequest; readonly sinceMs: number }
 /** A pending change. `client` is null if no response is needed. */
 type Change = PendingCommit & {
   readonly client: Client | null
   readonly key: string
-  readonly leaves: boolean
+  readonly isLeave: boolean
   offers: readonly Offer[]
   tries: number
 }
 
 export class WebTracker {
   readonly pending: PendingChanges<Change>
-  private readonly o: WebTrackerOptions
+  private readonly options: WebTrackerOptions
   private readonly announcer: WebAnnouncer
   private readonly passkeys: WebPasskeys
   private readonly refreshes: WordRing
-  private readonly joins: JoinLimiter
+  private readonly changeLimiter: ChangeLimiter
   /** The current change record, and the bytes of its peer's key. */
   private readonly record = new Int32Array(RECORD_WORDS)
   private readonly keyBytes = Buffer.alloc(40)
-  private waiting: Waiting[] = []
+  private waiting: WaitingRequest[] = []
   /** Peers whose sockets have closed and that may still be in the table. */
   private leaving: DepartedPeer[] = []
   private retries: number[] = []
@@ -108,12 +108,12 @@ export class WebTracker {
   private stopping = false
 
   constructor(options: WebTrackerOptions) {
-    this.o = options
+    this.options = options
     this.announcer = new WebAnnouncer(options.store, options.seed, options.self)
     this.passkeys = new WebPasskeys(options.store)
     this.pending = new PendingChanges<Change>(options.producer)
     this.refreshes = new WordRing(options.producer.refreshes)
-    this.joins = new JoinLimiter(options.store, options.joinsPerSecond ?? 0, options.seed)
+    this.changeLimiter = new ChangeLimiter(options.store, options.changesPerSecond ?? 0, options.seed)
   }
 
   get waitingNow(): number {
@@ -121,7 +121,7 @@ export class WebTracker {
   }
 
   message(client: Client, text: string, nowMs: number): void {
-    const { counts } = this.o
+    const { counts } = this.options
     this.nowMs = nowMs
     counts.messages++
     const request = readWebRequest(text)
@@ -133,11 +133,11 @@ export class WebTracker {
     if (request.kind === 'announce') counts.announces++
     else if (request.kind === 'scrape') counts.scrapes++
     else counts.answers++
-    this.take(client, request, nowMs)
+    this.handleRequest(client, request, nowMs)
   }
 
-  private take(client: Client, request: WebRequest, nowMs: number): void {
-    const { control, counts, maxWaiting } = this.o
+  private handleRequest(client: Client, request: WebRequest, nowMs: number): void {
+    const { control, counts, maxWaiting } = this.options
     if (this.stopping || control.state === STOPPING) this.fail(client, request, 'tracker is stopping')
     else if (control.canServeReads(nowMs)) this.serve(client, request, nowMs)
     else if (this.waiting.length >= maxWaiting || !this.waitingOffers.add(offersOf(request))) {
@@ -150,11 +150,11 @@ export class WebTracker {
   }
 
   private serve(client: Client, request: WebRequest, nowMs: number): void {
-    const about = request.kind === 'scrape' ? request.infoHashes : [request.infoHash]
-    const refusal = this.passkeys.refusal(client.shown, about)
-    if (refusal !== '') {
+    const infoHashes = request.kind === 'scrape' ? request.infoHashes : [request.infoHash]
+    const rejection = this.passkeys.rejectionReason(client.credential, infoHashes)
+    if (rejection !== '') {
       this.rejectClient(client, request.kind === 'announce' ? request.infoHash + request.peerId : '')
-      this.fail(client, request, refusal)
+      this.fail(client, request, rejection)
     } else if (request.kind === 'announce') this.announce(client, request, nowMs)
     else if (request.kind === 'scrape') this.scrape(client, request.infoHashes)
     else {
@@ -167,10 +167,10 @@ export class WebTracker {
    * Counts an authentication failure and unregisters the client's peer, whose passkey may have been revoked.
    */
   private rejectClient(client: Client, key: string): void {
-    const { counts, roll } = this.o
+    const { counts, registry } = this.options
     counts.refusedPasskey++
-    const browser = roll.get(key)
-    if (browser !== undefined && roll.leave(browser, client)) this.leaving.push(browser)
+    const peer = registry.get(key)
+    if (peer !== undefined && registry.unregister(peer, client)) this.leaving.push(peer)
   }
 
   private scrape(client: Client, infoHashes: readonly string[]): void {
@@ -183,12 +183,12 @@ export class WebTracker {
       const { seeders, leechers, completed } = announcer
       files.set(infoHash, { seeders, leechers, completed })
     }
-    this.o.counts.responses++
+    this.options.counts.responses++
     client.send(scrapeReply(files, this.intervalSeconds))
   }
 
   private announce(client: Client, request: Announce, nowMs: number): void {
-    const { store, roll, counts } = this.o
+    const { store, registry, counts } = this.options
     const { infoHash, peerId, event, seeder, offers } = request
     const key = infoHash + peerId
     counts.offers += offers.length
@@ -198,28 +198,28 @@ export class WebTracker {
       return
     }
     if (event === 'stopped') {
-      const browser = roll.get(key)
+      const peer = registry.get(key)
       // The peer stays if it has another connection.
-      const stays = browser !== undefined && !roll.leave(browser, client)
-      this.write(LEAVE, seeder ? SEEDER : 0, key, request)
-      if (!stays) this.awaitCommit(client, key, true, NO_OFFERS, nowMs)
+      const hasOtherConnection = peer !== undefined && !registry.unregister(peer, client)
+      this.writeRecord(LEAVE, seeder ? SEEDER : 0, key, request)
+      if (!hasOtherConnection) this.awaitCommit(client, key, true, NO_OFFERS, nowMs)
       else if (this.announcer.buildResponse(this.record, 0, 0)) this.reply(client, key, NO_OFFERS)
       return
     }
     const flags = event === 'completed' ? COMPLETED : event === 'started' ? STARTED : 0
-    this.write(PUT, flags | (seeder ? SEEDER : 0), key, request)
+    this.writeRecord(PUT, flags | (seeder ? SEEDER : 0), key, request)
     const decision = this.announcer.announce(this.record, offers.length === 0 ? 0 : offers.length + SPARE_PEERS)
     if (decision === DENIED) {
       this.deny(client, request)
       return
     }
     const changes = decision === CHANGE || decision === BUSY
-    if (changes && !this.joins.allows(client, this.record, this.pending.size, nowMs)) {
+    if (changes && !this.changeLimiter.allows(client, this.record, this.pending.size, nowMs)) {
       counts.refusedFlood++
       this.fail(client, request, RATE_LIMITED_MESSAGE)
       return
     }
-    if (!roll.enter(key, client, request)) {
+    if (!registry.register(key, client, request)) {
       counts.refusedPeerLimit++
       this.fail(client, request, 'too many WebTorrent peers on this replica or connection')
       return
@@ -229,10 +229,10 @@ export class WebTracker {
   }
 
   private deny(client: Client, request: Announce): void {
-    const { roll, counts } = this.o
+    const { registry, counts } = this.options
     counts.refusedAccess++
-    const browser = roll.get(request.infoHash + request.peerId)
-    if (browser !== undefined) roll.drop(browser)
+    const peer = registry.get(request.infoHash + request.peerId)
+    if (peer !== undefined) registry.drop(peer)
     this.fail(client, request, 'info_hash not allowed')
   }
 
@@ -240,27 +240,27 @@ export class WebTracker {
    * Writes a peer's change record. If `said` is given, its totals are accounted to the most recently
    * authenticated passkey.
    */
-  private write(
+  private writeRecord(
     kind: typeof PUT | typeof LEAVE,
     flags: number,
     key: string,
-    said: AnnouncedState | null = null,
+    state: AnnouncedState | null = null,
   ): void {
     const { keyBytes, record } = this
     keyBytes.write(key, 0, 'latin1')
     webRecord(record, kind, flags, keyBytes.subarray(20), keyBytes.subarray(0, 20))
-    if (said !== null) this.passkeys.sign(record, keyBytes.subarray(20), said)
+    if (state !== null) this.passkeys.addPasskeyFields(record, keyBytes.subarray(20), state)
   }
 
   private awaitCommit(
     client: Client | null,
     key: string,
-    leaves: boolean,
+    isLeave: boolean,
     offers: readonly Offer[],
     nowMs: number,
   ): boolean {
-    const { control, counts } = this.o
-    const change: Change = { client, key, leaves, offers, sinceMs: nowMs, timedOut: false, tries: 0 }
+    const { control, counts } = this.options
+    const change: Change = { client, key, isLeave, offers, sinceMs: nowMs, timedOut: false, tries: 0 }
     if (!control.diskFull && this.pending.add(this.record, change)) {
       counts.pending++
       // Drop the offers if there is no space. The client's next announce brings new ones.
@@ -274,35 +274,35 @@ export class WebTracker {
     if (control.diskFull) counts.refusedFullDisk++
     else counts.pendingFull++
     this.failKey(client, key, control.diskFull ? CANNOT_STORE : 'tracker is busy')
-    if (leaves) this.leaving.push({ key })
+    if (isLeave) this.leaving.push({ key })
     return false
   }
 
   /** Sends the announce response and forwards the offers, using the announcer's last result. */
   private reply(client: Client, key: string, offers: readonly Offer[]): void {
-    this.o.counts.responses++
+    this.options.counts.responses++
     const [infoHash, peerId] = [key.slice(0, 20), key.slice(20)]
     client.send(announceReply(infoHash, this.announcer, this.intervalSeconds))
     const { announcer, nowMs } = this
     const { peerCount, owners } = announcer
-    const browser = this.o.roll.get(key)
+    const peer = this.options.registry.get(key)
     const ids = Buffer.from(announcer.peerIds.subarray(0, peerCount * 20)).toString('latin1')
     let next = 0
     for (let i = 0; i < peerCount && next < offers.length; i++) {
       const to = ids.slice(i * 20, i * 20 + 20)
-      if (browser !== undefined && hasRecentSignalFrom(browser, to, nowMs)) continue
+      if (peer !== undefined && hasRecentSignalFrom(peer, to, nowMs)) continue
       const text = forwardedSignal('offer', infoHash, peerId, offers[next]!)
       if (this.deliver(infoHash + to, peerId, owners[i]!, text)) next++
     }
   }
 
   /** Delivers an offer to a peer through one of the replicas that it is connected to. */
-  private deliver(key: string, from: string, homes: number, text: string): boolean {
+  private deliver(key: string, from: string, owners: number, text: string): boolean {
     const { ownerBit } = this.announcer
-    if ((homes & ownerBit) !== 0 && this.deliverLocally(key, from, text, false)) return true
-    for (let rest = homes & ~ownerBit; rest !== 0; rest &= rest - 1)
-      if (this.deliverRemotely(rest & -rest, key, from, text)) return true
-    this.o.counts.undelivered++
+    if ((owners & ownerBit) !== 0 && this.deliverLocally(key, from, text, false)) return true
+    for (let remaining = owners & ~ownerBit; remaining !== 0; remaining &= remaining - 1)
+      if (this.deliverRemotely(remaining & -remaining, key, from, text)) return true
+    this.options.counts.undelivered++
     return false
   }
 
@@ -310,74 +310,74 @@ export class WebTracker {
    * Delivers an answer to all connections of a peer, because only the peer knows which one sent the offer.
    */
   private deliverToAll(key: string, from: string, text: string): void {
-    this.write(PUT, 0, key)
+    this.writeRecord(PUT, 0, key)
     const { ownerBit } = this.announcer
-    const homes = this.announcer.ownersOf(this.record)
+    const owners: owners = this.announcer.ownersOf(this.record)
     let delivered = this.deliverLocally(key, from, text, true)
-    for (let rest = homes & ~ownerBit; rest !== 0; rest &= rest - 1)
-      delivered = this.deliverRemotely(rest & -rest, key, from, text) || delivered
-    if (!delivered) this.o.counts.undelivered++
+    for (let remaining = owners & ~ownerBit; remaining !== 0; remaining &= remaining - 1)
+      delivered = this.deliverRemotely(remaining & -remaining, key, from, text) || delivered
+    if (!delivered) this.options.counts.undelivered++
   }
 
   private deliverLocally(key: string, from: string, text: string, toAll: boolean): boolean {
-    const browser = this.o.roll.get(key)
-    if (browser === undefined) return false
+    const peer = this.options.registry.get(key)
+    if (peer === undefined) return false
     let delivered = false
-    for (const client of toAll ? browser.clients : [browser.speaker])
+    for (const client of toAll ? peer.clients : [peer.activeClient])
       delivered = client.send(text) || delivered
     if (!delivered) return false
-    noteSignalFrom(browser, from, this.nowMs)
-    this.o.counts.passedHere++
+    noteSignalFrom(peer, from, this.nowMs)
+    this.options.counts.passedHere++
     return true
   }
 
-  private deliverRemotely(home: number, key: string, from: string, text: string): boolean {
-    const member = memberAt(this.o.store, home)
+  private deliverRemotely(owner: number, key: string, from: string, text: string): boolean {
+    const member = memberAt(this.options.store, owner)
     if (!this.reachable.has(member)) return false
     const body = new Uint8Array(RELAY_HEAD + Buffer.byteLength(text))
     const bytes = Buffer.from(body.buffer)
     bytes.write(key + from, 0, 'latin1')
     bytes.write(text, RELAY_HEAD)
-    this.o.counts.relayed++
-    this.o.relay(member, body)
+    this.options.counts.relayed++
+    this.options.relay(member, body)
     return true
   }
 
   /** Delivers a message that another replica relayed for a local peer. */
-  relayed(body: Uint8Array): void {
+  handleRelayed(body: Uint8Array): void {
     if (body.length <= RELAY_HEAD) return
     const bytes = Buffer.from(body.buffer, body.byteOffset, body.length)
     const key = bytes.toString('latin1', 0, 40)
-    this.o.counts.relaysReceived++
+    this.options.counts.relaysReceived++
     const from = bytes.toString('latin1', 40, RELAY_HEAD)
     if (this.deliverLocally(key, from, bytes.toString('utf8', RELAY_HEAD), true)) return
-    this.o.counts.undelivered++
+    this.options.counts.undelivered++
     // The table lists a peer that is not connected here, so remove it.
-    if (this.o.roll.get(key) === undefined) this.leaving.push({ key })
+    if (this.options.registry.get(key) === undefined) this.leaving.push({ key })
   }
 
-  reached(members: readonly number[]): void {
+  setReachable(members: readonly number[]): void {
     this.reachable = new Set(members)
   }
 
   closed(client: Client): void {
-    for (const browser of [...client.browsers])
-      if (this.o.roll.leave(browser, client)) this.leaving.push(browser)
+    for (const peer of [...client.peers])
+      if (this.options.registry.unregister(peer, client)) this.leaving.push(peer)
   }
 
   /** Proposes leaves for closed sockets, as far as their share of the ring allows. */
   private proposeLeaves(nowMs: number): void {
     const { pending } = this
-    const room = Math.floor(pending.changes.slots * LEAVES_SHARE) - pending.size
-    if (this.leaving.length === 0 || room <= 0) return
+    const capacity = Math.floor(pending.changes.slots * LEAVE_RING_FRACTION) - pending.size
+    if (this.leaving.length === 0 || capacity <= 0) return
     const left: DepartedPeer[] = []
-    for (const [i, gone] of this.leaving.entries()) {
-      const { key, speaker, said = null } = gone
-      if (i >= room) left.push(gone)
-      else if (this.o.roll.get(key) === undefined) {
-        if (speaker !== undefined) this.passkeys.refusal(speaker.shown, [key.slice(0, 20)])
-        this.write(LEAVE, 0, key, said)
-        if (!this.awaitCommit(null, key, true, NO_OFFERS, nowMs)) left.push(gone)
+    for (const [i, departed] of this.leaving.entries()) {
+      const { key, activeClient, state = null } = departed
+      if (i >= capacity) left.push(departed)
+      else if (this.options.registry.get(key) === undefined) {
+        if (activeClient !== undefined) this.passkeys.rejectionReason(activeClient.credential, [key.slice(0, 20)])
+        this.writeRecord(LEAVE, 0, key, state)
+        if (!this.awaitCommit(null, key, true, NO_OFFERS, nowMs)) left.push(departed)
       }
     }
     this.leaving = left
@@ -398,10 +398,10 @@ export class WebTracker {
   private readonly onOutcome = (sequence: number, outcome: number): void => {
     const change = this.pending.get(sequence)
     if (change === null) return
-    const { client, key, leaves, timedOut } = change
-    const { counts } = this.o
-    if (outcome !== APPLIED && leaves) this.leaving.push({ key })
-    if (outcome === APPLIED && client !== null && !client.gone && !timedOut) {
+    const { client, key, isLeave, timedOut } = change
+    const { counts } = this.options
+    if (outcome !== APPLIED && isLeave) this.leaving.push({ key })
+    if (outcome === APPLIED && client !== null && !client.isClosed && !timedOut) {
       if (!this.respondAfterCommit(sequence, change, client)) return
     } else if (client !== null && !timedOut) {
       if (outcome === REFUSED) counts.refusedFullDisk++
@@ -417,15 +417,15 @@ export class WebTracker {
     const { changes } = pending
     const { offers, key } = change
     const want = offers.length === 0 ? 0 : offers.length + SPARE_PEERS
-    if (!change.leaves && announcer.isDenied(changes.words, changes.at(sequence))) {
-      this.o.counts.refusedAccess++
+    if (!change.isLeave && announcer.isDenied(changes.words, changes.at(sequence))) {
+      this.options.counts.refusedAccess++
       this.failKey(client, key, 'info_hash not allowed')
     } else if (announcer.buildResponse(changes.words, changes.at(sequence), want)) {
-      const why = this.passkeys.afterwards(changes.words, changes.at(sequence), announcer.isKnown)
-      if (why === '') this.reply(client, key, offers)
+      const reason = this.passkeys.checkAfterCommit(changes.words, changes.at(sequence), announcer.isKnown)
+      if (reason === '') this.reply(client, key, offers)
       else {
         this.rejectClient(client, key)
-        this.failKey(client, key, why)
+        this.failKey(client, key, reason)
       }
     } else if (++change.tries < MAX_RESPONSE_TRIES) {
       this.retries.push(sequence)
@@ -441,12 +441,12 @@ export class WebTracker {
   sweep(nowMs: number): void {
     this.nowMs = nowMs
     this.passkeys.refresh()
-    this.joins.refresh()
-    const { control, counts, requestTimeoutMs } = this.o
+    this.changeLimiter.refresh()
+    const { control, counts, requestTimeoutMs } = this.options
     if (this.waiting.length > 0 && control.canServeReads(nowMs))
       for (const { client, request } of this.waiting.splice(0)) {
         this.waitingOffers.remove(offersOf(request))
-        if (!client.gone) this.serve(client, request, nowMs)
+        if (!client.isClosed) this.serve(client, request, nowMs)
       }
     while (this.waiting[0] !== undefined && nowMs - this.waiting[0].sinceMs > requestTimeoutMs) {
       const { client, request } = this.waiting.shift()!
@@ -470,35 +470,35 @@ export class WebTracker {
    * refreshes peers that are due, and at least one per round so that this replica's owner slot stays alive
    * (homes.ts). Peers that are missing from the table are stored again.
    */
-  tend(nowMs: number): void {
-    const { control, roll, store } = this.o
-    if (roll.size === 0 || this.stopping || !control.canServeReads(nowMs)) return
+  refreshPeers(nowMs: number): void {
+    const { control, registry, store } = this.options
+    if (registry.size === 0 || this.stopping || !control.canServeReads(nowMs)) return
     const refreshAfterMs = store.settings.intervalMaxSeconds * 500
-    for (const browser of roll.next(Math.ceil(roll.size / REFRESH_ROUND))) {
-      const { key, said, speaker } = browser
-      if (this.passkeys.refusal(speaker.shown, [key.slice(0, 20)]) !== '') {
-        roll.drop(browser)
-        this.leaving.push(browser)
+    for (const peer of registry.next(Math.ceil(registry.size / REFRESH_ROUND))) {
+      const { key, state, activeClient } = peer
+      if (this.passkeys.rejectionReason(activeClient.credential, [key.slice(0, 20)]) !== '') {
+        registry.drop(peer)
+        this.leaving.push(peer)
         continue
       }
-      this.write(PUT, said.seeder ? SEEDER : 0, key, said)
+      this.writeRecord(PUT, state.seeder ? SEEDER : 0, key, state)
       const heartbeatDue = nowMs - this.heartbeatMs >= REFRESH_ROUND * 500
-      const touch = this.announcer.refreshWordOf(this.record, heartbeatDue ? 0 : refreshAfterMs)
-      if (touch === null) this.restore(browser, nowMs)
-      else if (touch !== 0) this.touch(touch, nowMs)
+      const refreshWord = this.announcer.refreshWordOf(this.record, heartbeatDue ? 0 : refreshAfterMs)
+      if (refreshWord === null) this.restore(peer, nowMs)
+      else if (refreshWord !== 0) this.queueRefresh(refreshWord, nowMs)
     }
     this.refreshes.publish()
     control.wakeReplica()
   }
 
-  private restore(browser: Browser, nowMs: number): void {
-    if (this.announcer.isDenied(this.record, 0)) this.o.roll.drop(browser)
-    else if (this.awaitCommit(null, browser.key, false, NO_OFFERS, nowMs)) this.o.counts.restored++
+  private restore(peer: WebPeer, nowMs: number): void {
+    if (this.announcer.isDenied(this.record, 0)) this.options.registry.drop(peer)
+    else if (this.awaitCommit(null, peer.key, false, NO_OFFERS, nowMs)) this.options.counts.restored++
   }
 
-  private touch(word: number, nowMs: number): void {
+  private queueRefresh(word: number, nowMs: number): void {
     if (this.refreshes.freeWords(1) < 1) {
-      this.o.counts.refreshesDropped++
+      this.options.counts.refreshesDropped++
       return
     }
     this.refreshes.push(word)
@@ -511,14 +511,14 @@ export class WebTracker {
     for (const { client, request } of this.waiting.splice(0))
       this.fail(client, request, 'tracker is stopping')
     this.leaving = []
-    if (this.o.roll.size === 0) return
+    if (this.options.registry.size === 0) return
     this.record.fill(0)
     this.record[0] = CLOSE_ALL_SOCKETS
     this.awaitCommit(null, '', false, NO_OFFERS, nowMs)
   }
 
   private get intervalSeconds(): number {
-    return Math.min(this.o.control.intervalSeconds, MAX_INTERVAL_SECONDS)
+    return Math.min(this.options.control.intervalSeconds, MAX_INTERVAL_SECONDS)
   }
 
   private fail(client: Client, request: WebRequest, reason: string): void {

@@ -17,7 +17,7 @@ const OTHERS_MS = 300
 const MAX_RESULTS = 64
 
 /** A discovered cluster. `from` lists the addresses that responded. */
-export type Found = Discovered & { readonly from: readonly string[] }
+export type DiscoveredCluster = Discovered & { readonly from: readonly string[] }
 
 type Groups = { readonly group: Endpoint | null; readonly group6: Endpoint | null }
 
@@ -29,13 +29,13 @@ export async function queryLinks(
   links: readonly Link[],
   groups: Groups,
   timeoutMs: number,
-  enough = new AbortController().signal,
-): Promise<Found[]> {
+  signal = new AbortController().signal,
+): Promise<DiscoveredCluster[]> {
   const query = encodeDiscoveryQuery(randomInt(2 ** 32))
-  const found = new Map<string, Found>()
+  const found = new Map<string, DiscoveredCluster>()
   const first = new AbortController()
-  const stop = AbortSignal.any([first.signal, enough])
-  const heard = (bytes: Uint8Array, from: string): void => {
+  const stop = AbortSignal.any([first.signal, signal])
+  const onResponse = (bytes: Uint8Array, from: string): void => {
     const response = decodeDiscovered(bytes)
     if (response === null || response.transaction !== new DataView(query.buffer).getUint32(8)) return
     const known = found.get(response.found.cluster)
@@ -48,12 +48,12 @@ export async function queryLinks(
   }
   const targets = links.flatMap((link) => groupsOn(link, groups).map((group) => ({ link, group })))
   const opened = await Promise.allSettled(
-    targets.map(({ link, group }) => openQuerySocket(link, group, heard)),
+    targets.map(({ link, group }) => openQuerySocket(link, group, onResponse)),
   )
   const sockets = opened.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
   try {
-    const refused = opened.find((one) => one.status === 'rejected')
-    if (sockets.length === 0) throw refused?.reason ?? new Error('no interface has an address')
+    const failure = opened.find((one) => one.status === 'rejected')
+    if (sockets.length === 0) throw failure?.reason ?? new Error('no interface has an address')
     const until = performance.now() + timeoutMs
     for (let left = timeoutMs; left > 0 && !stop.aborted; left = until - performance.now()) {
       for (const { socket, group } of sockets) socket.send(query, group.port, group.host, () => {})
@@ -70,11 +70,11 @@ export async function queryLinks(
 export async function openQuerySocket(
   { name, addresses }: Link,
   group: Endpoint,
-  heard: (bytes: Uint8Array, from: string) => void,
+  onResponse: (bytes: Uint8Array, from: string) => void,
 ): Promise<{ readonly socket: Socket; readonly group: Endpoint }> {
   const v6 = group.host.includes(':')
   const socket = createSocket(v6 ? 'udp6' : 'udp4')
-  socket.on('message', (bytes, { address }) => heard(bytes, address))
+  socket.on('message', (bytes, { address }) => onResponse(bytes, address))
   try {
     socket.bind(0)
     await once(socket, 'listening')
@@ -92,7 +92,7 @@ export async function openQuerySocket(
 }
 
 /** Merges a response for the same cluster from another address or IP family. */
-function merge(known: Found, { announceList }: Discovered, from: string): Found {
+function merge(known: DiscoveredCluster, { announceList }: Discovered, from: string): DiscoveredCluster {
   const urls = new Set(known.announceList.flat())
   return {
     ...known,

@@ -23,7 +23,7 @@ const POLL_MS = 2000
  * Returns the named interfaces that are up. If `names` is empty, returns the default route's interface, if
  * any.
  */
-export function linksNow(names: readonly string[]): Link[] {
+export function currentLinks(names: readonly string[]): Link[] {
   const all = networkInterfaces()
   const wanted = names.length > 0 ? names : [defaultInterface()].filter((name) => name !== null)
   return [...new Set(wanted)].flatMap((name) => {
@@ -46,8 +46,8 @@ export function linksNow(names: readonly string[]): Link[] {
 function defaultInterface(): string | null {
   try {
     return (
-      defaultOf4(readFileSync('/proc/net/route', 'latin1')) ??
-      defaultOf6(readFileSync('/proc/net/ipv6_route', 'latin1'))
+      defaultInterfaceOf4(readFileSync('/proc/net/route', 'latin1')) ??
+      defaultInterfaceOf6(readFileSync('/proc/net/ipv6_route', 'latin1'))
     )
   } catch {
     return null
@@ -64,7 +64,7 @@ const rows = (text: string): string[][] => text.split('\n').map((line) => line.t
  * Finds the default interface in /proc/net/route. Columns: interface, destination, gateway, flags, two
  * counts, metric, mask.
  */
-export const defaultOf4 = (text: string): string | null =>
+export const defaultInterfaceOf4 = (text: string): string | null =>
   best(
     rows(text)
       .filter((row) => row[1] === '00000000' && row[7] === '00000000')
@@ -75,7 +75,7 @@ export const defaultOf4 = (text: string): string | null =>
  * Finds the default interface in /proc/net/ipv6_route. Columns: destination, prefix length, source, prefix
  * length, next hop, metric, two counts, flags, interface.
  */
-export const defaultOf6 = (text: string): string | null =>
+export const defaultInterfaceOf6 = (text: string): string | null =>
   best(
     rows(text)
       .filter((row) => /^0+$/.test(row[0]!) && row[1] === '00' && row[9] !== 'lo')
@@ -98,7 +98,7 @@ export const groupsOn = (
 export function watchLinks(names: readonly string[], onChange: (links: readonly Link[]) => void): () => void {
   let seen = ''
   const poll = (): void => {
-    const links = linksNow(names)
+    const links = currentLinks(names)
     const text = JSON.stringify(links)
     if (text === seen) return
     seen = text

@@ -8,7 +8,7 @@ import { mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import { Networks } from '../../frontend/udp/socket/networks.ts'
 import type { Counts } from './counters.ts'
 import type { Link } from './links.ts'
-import { openGroupFile } from './sockets.ts'
+import { openGroupFd } from './sockets.ts'
 
 /** Maximum bytes processed per socket and second. This is many times the traffic of a busy link. */
 const MAX_BYTES_PER_SECOND = 128 << 10
@@ -21,7 +21,7 @@ export type DatagramHandler = (
 ) => void
 
 /** Joins a group on a link. `hops` is the TTL of outgoing datagrams. Throws `SocketError`. */
-export function openLocal(
+export function openLocalSocket(
   link: Link,
   group: Endpoint,
   hops: number,
@@ -48,7 +48,7 @@ export function openLocal(
     if (onLink.has(words[0]!, words[1]!, words[2]!, words[3]!))
       onDatagram(bytes, { address, port: from.port })
   })
-  socket.bind({ fd: openGroupFile(link, group, hops) })
+  socket.bind({ fd: openGroupFd(link, group, hops) })
   // If the link disappears, the link watcher notices and closes this socket.
   socket.on('error', () => {})
   return socket

@@ -10,14 +10,14 @@ const SESSION_MS = 60_000
  * How long other sessions are remembered. This exceeds the time in which a replay could still echo a valid
  * session ID.
  */
-const REMEMBERED_MS = 3 * SESSION_MS
+const SESSION_RETENTION_MS = 3 * SESSION_MS
 /** A neighbor expires after this long without a message. */
-export const GONE_MS = 7000
+export const NEIGHBOR_TIMEOUT_MS = 7000
 const MAX_SESSIONS = 256
 /** Size of the anti-replay window, which bounds reordering. */
 const WINDOW = 32
 
-type Session = { highest: number; seen: number; heardMs: number }
+type Session = { highest: number; replayWindow: number; lastSeenMs: number }
 
 /**
  * Result of receiving a message:
@@ -28,79 +28,79 @@ type Session = { highest: number; seen: number; heardMs: number }
  *   message soon.
  * - `own`: our own message, looped back.
  */
-export type NeighborResult = 'new' | 'known' | 'again' | 'unproven' | 'own'
+export type NeighborResult = 'new' | 'known' | 'duplicate' | 'unproven' | 'own'
 
-export class Neighbours {
-  private readonly makeSession: () => string
+export class NeighborTable {
+  private readonly createSessionId: () => string
   private readonly sessions = new Map<string, Session>()
-  private readonly neighbours = new Map<string, { readonly neighbour: Neighbor; readonly heardMs: number }>()
-  private own = ''
-  private before = ''
-  private ownSinceMs = Number.NEGATIVE_INFINITY
+  private readonly neighbors = new Map<string, { readonly neighbour: Neighbor; readonly lastSeenMs: number }>()
+  private session = ''
+  private previousSession = ''
+  private sessionSinceMs = Number.NEGATIVE_INFINITY
   private counter = 0
 
   /** `makeSession` returns 16 random hexadecimal digits. */
-  constructor(makeSession: () => string) {
-    this.makeSession = makeSession
+  constructor(createSessionId: () => string) {
+    this.createSessionId = createSessionId
   }
 
   /** Returns the session fields for the next outgoing message. */
-  speak(nowMs: number): Pick<NeighborMessage, 'session' | 'counter' | 'seenSessions'> {
-    if (nowMs - this.ownSinceMs >= SESSION_MS) {
-      this.before = this.own
-      this.own = this.makeSession()
-      this.ownSinceMs = nowMs
+  nextSessionFields(nowMs: number): Pick<NeighborMessage, 'session' | 'counter' | 'seenSessions'> {
+    if (nowMs - this.sessionSinceMs >= SESSION_MS) {
+      this.previousSession = this.session
+      this.session = this.createSessionId()
+      this.sessionSinceMs = nowMs
       this.counter = 0
     }
-    const heard = [...this.sessions]
-      .filter(([, { heardMs }]) => nowMs - heardMs < GONE_MS)
+    const heardSessions = [...this.sessions]
+      .filter(([, { lastSeenMs }]) => nowMs - lastSeenMs < NEIGHBOR_TIMEOUT_MS)
       .map(([session]) => session)
-    return { session: this.own, counter: ++this.counter, seenSessions: heard.slice(-MAX_SEEN_SESSIONS) }
+    return { session: this.session, counter: ++this.counter, seenSessions: heardSessions.slice(-MAX_SEEN_SESSIONS) }
   }
 
   take({ neighbor, session, counter, seenSessions }: NeighborMessage, nowMs: number): NeighborResult {
-    if (session === this.own || session === this.before) return 'own'
-    if (!this.isFirst(session, counter, nowMs)) return 'again'
+    if (session === this.session || session === this.previousSession) return 'own'
+    if (!this.checkReplayWindow(session, counter, nowMs)) return 'duplicate'
     if (!seenSessions.includes(this.own) && (this.before === '' || !seenSessions.includes(this.before))) return 'unproven'
-    const known = this.neighbours.has(neighbor.name)
-    this.neighbours.set(neighbor.name, { neighbour: neighbor, heardMs: nowMs })
+    const known = this.neighbors.has(neighbor.name)
+    this.neighbors.set(neighbor.name, { neighbour: neighbor, lastSeenMs: nowMs })
     return known ? 'known' : 'new'
   }
 
   get size(): number {
-    return this.neighbours.size
+    return this.neighbors.size
   }
 
   /** Returns the current neighbors, sorted by name. */
-  now(nowMs: number): Neighbor[] {
-    for (const [name, { heardMs }] of this.neighbours)
-      if (nowMs - heardMs >= GONE_MS) this.neighbours.delete(name)
-    return [...this.neighbours.values()]
+  current(nowMs: number): Neighbor[] {
+    for (const [name, { lastSeenMs }] of this.neighbors)
+      if (nowMs - lastSeenMs >= NEIGHBOR_TIMEOUT_MS) this.neighbors.delete(name)
+    return [...this.neighbors.values()]
       .map(({ neighbour }) => neighbour)
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
   /** Anti-replay check (RFC 4303, section 3.4.3). Bit i of `seen` stands for the counter `highest` - i. */
-  private isFirst(name: string, counter: number, nowMs: number): boolean {
+  private checkReplayWindow(name: string, counter: number, nowMs: number): boolean {
     const session = this.sessions.get(name) ?? this.remember(name, nowMs)
     if (session === null) return false
     const ahead = counter - session.highest
-    if (ahead <= -WINDOW || (ahead <= 0 && ((session.seen >>> -ahead) & 1) === 1)) return false
+    if (ahead <= -WINDOW || (ahead <= 0 && ((session.replayWindow >>> -ahead) & 1) === 1)) return false
     if (ahead > 0) {
-      session.seen = ahead >= WINDOW ? 1 : (session.seen << ahead) | 1
+      session.replayWindow = ahead >= WINDOW ? 1 : (session.replayWindow << ahead) | 1
       session.highest = counter
-    } else session.seen |= 1 << -ahead
-    session.heardMs = nowMs
+    } else session.replayWindow |= 1 << -ahead
+    session.lastSeenMs = nowMs
     return true
   }
 
   /** Starts tracking a session. Returns null if the table is full. */
   private remember(name: string, nowMs: number): Session | null {
     if (this.sessions.size >= MAX_SESSIONS)
-      for (const [old, { heardMs }] of this.sessions)
-        if (nowMs - heardMs >= REMEMBERED_MS) this.sessions.delete(old)
+      for (const [old, { lastSeenMs }] of this.sessions)
+        if (nowMs - lastSeenMs >= SESSION_RETENTION_MS) this.sessions.delete(old)
     if (this.sessions.size >= MAX_SESSIONS) return null
-    const session = { highest: 0, seen: 1, heardMs: nowMs }
+    const session = { highest: 0, replayWindow: 1, lastSeenMs: nowMs }
     this.sessions.set(name, session)
     return session
   }

@@ -148,9 +148,9 @@ const flagsOf = (keys: readonly (keyof MulticastConfig)[]): string[] =>
   keys.map((key) => `--${OPTIONS[key].flag}`)
 
 /** Flags for shell completion. */
-export const MULTICAST_WORDS = flagsOf(keysOf(TABLE))
+export const MULTICAST_COMPLETIONS = flagsOf(keysOf(TABLE))
 export const DISCOVER_KEYS = ['interfaces', 'group', 'group6'] as const
-export const DISCOVER_WORDS = [...flagsOf(DISCOVER_KEYS), '--timeout', '--json']
+export const DISCOVER_COMPLETIONS = [...flagsOf(DISCOVER_KEYS), '--timeout', '--json']
 
 /** Uses the replica's SKEP_DATA_DIR and SKEP_NETWORK_KEY_FILE as defaults for the sidecar's own variables. */
 export const inheritReplicaEnvironment = (environment: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {

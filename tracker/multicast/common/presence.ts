@@ -11,90 +11,90 @@ import {
   type SealingKey,
 } from '@skep/wire/tracker/neighbor.ts'
 import type { Counts } from './counters.ts'
-import type { Facts } from './replica-state.ts'
+import type { ReplicaState } from './replica-state.ts'
 import type { Link } from './links.ts'
-import { Neighbours } from './neighbors.ts'
+import { NeighborTable } from './neighbors.ts'
 
 /** How long an encoded discovery response is cached. */
 const RESPONSE_CACHE_MS = 1000
 
-export type PresenceParts = {
+export type PresenceOptions = {
   readonly link: Link
-  readonly facts: () => Facts | null
+  readonly state: () => ReplicaState | null
   /** Returns the sealing keys, active key first. */
   readonly keys: () => readonly SealingKey[]
   readonly counts: Counts
   /** Called when another cluster is seen on this group. */
-  readonly stranger: (cluster: string) => void
+  readonly onForeignCluster: (cluster: string) => void
 }
 
 export class Presence {
-  private readonly parts: PresenceParts
-  private readonly neighbours = new Neighbours(() => randomBytes(SESSION_BYTES).toString('hex'))
-  private readonly responses: { readonly of: Facts; readonly atMs: number; readonly bytes: Uint8Array }[] = []
+  private readonly options: PresenceOptions
+  private readonly neighbors = new NeighborTable(() => randomBytes(SESSION_BYTES).toString('hex'))
+  private readonly responses: { readonly state: ReplicaState; readonly atMs: number; readonly bytes: Uint8Array }[] = []
 
-  constructor(parts: PresenceParts) {
-    this.parts = parts
+  constructor(options: PresenceOptions) {
+    this.options = options
   }
 
   /**
    * Returns the announcement for other sidecars, or null if the replica's state or the key is not known yet.
    */
-  word(nowMs: number): Uint8Array | null {
-    const { facts, keys } = this.parts
+  announcement(nowMs: number): Uint8Array | null {
+    const { state, keys } = this.options
     const [key] = keys()
-    const own = this.own()
+    const own = this.ownNeighbor()
     if (own === null || key === undefined) return null
-    return encodeNeighbor(facts()!.clusterId, key, { neighbor: own, ...this.neighbours.speak(nowMs) })
+    return encodeNeighbor(state()!.clusterId, key, { neighbor: own, ...this.neighbors.nextSessionFields(nowMs) })
   }
 
   /**
    * Handles another sidecar's announcement. Returns true if this sidecar should announce itself soon, because
    * the sender may not know it yet.
    */
-  take(bytes: Uint8Array, nowMs: number): boolean {
-    const { counts, facts, keys, stranger } = this.parts
-    const heard = decodeNeighbor(bytes, facts()?.clusterId ?? '', keys())
-    if (heard.kind === 'said') {
-      const taken = this.neighbours.take(heard.message, nowMs)
-      if (taken === 'again') counts.replayed++
-      return taken === 'new' || taken === 'unproven'
+  receive(bytes: Uint8Array, nowMs: number): boolean {
+    const { counts, state, keys, onForeignCluster } = this.options
+    const decoded = decodeNeighbor(bytes, state()?.clusterId ?? '', keys())
+    if (decoded.kind === 'said') {
+      const result = this.neighbors.receive(decoded.message, nowMs)
+      if (result === 'duplicate') counts.replayed++
+      return result === 'new' || result === 'unproven'
     }
-    counts[heard.kind === 'stranger' ? 'otherCluster' : 'unsealed']++
-    if (heard.kind === 'stranger' && facts() !== null) stranger(heard.cluster)
+    counts[decoded.kind === 'stranger' ? 'otherCluster' : 'unsealed']++
+    if (decoded.kind === 'stranger' && state() !== null) onForeignCluster(decoded.cluster)
     return false
   }
 
-  get neighbourCount(): number {
-    return this.neighbours.size
+  get neighborCount(): number {
+    return this.neighbors.size
   }
 
   /** Returns the discovery response with a transaction ID of 0, or null if the replica's state is unknown. */
-  discovered(v6: boolean, nowMs: number): Uint8Array | null {
-    const facts = this.parts.facts()
-    const own = this.own()
-    if (facts === null || own === null) return null
-    const known = this.responses[Number(v6)]
-    if (known?.of === facts && nowMs - known.atMs < RESPONSE_CACHE_MS) return known.bytes
-    const others = this.neighbours.now(nowMs).filter(({ name }) => name !== facts.name)
-    const { clusterId: cluster, name: leader, number: leaderId, members } = facts
+  discoveryResponse(v6: boolean, nowMs: number): Uint8Array | null {
+    const state = this.options.state()
+    const own = this.ownNeighbor()
+    if (state === null || own === null) return null
+    const cached = this.responses[Number(v6)]
+    if (cached?.state === state && nowMs - cached.atMs < RESPONSE_CACHE_MS) return cached.bytes
+    const others = this.neighbors.current(nowMs).filter(({ name }) => name !== state.name)
+    const { clusterId: cluster, name: leader, number: leaderId, members } = state
     const announceList = tiersOf([own, ...others], v6)
     const bytes = encodeDiscovered(0, { announceList, cluster, leader, leaderId, members })
-    this.responses[Number(v6)] = { of: facts, atMs: nowMs, bytes }
+    this.responses[Number(v6)] = { state: state, atMs: nowMs, bytes }
     return bytes
   }
 
-  private own(): Neighbor | null {
-    const facts = this.parts.facts()
-    if (facts === null) return null
-    const { name, udpPort, httpPort } = facts
-    const addresses = addressesOn(facts, this.parts.link)
+  private ownNeighbor(): Neighbor | null {
+    const state = this.options.state()
+    if (state === null) return null
+    const { name, udpPort, httpPort } = state
+    const addresses = addressesOn(state, this.options.link)
     return { name, addresses, udpPort, httpPort }
   }
 }
 
 /** Returns the link's addresses on which the replica listens, excluding IPv6 link-local ones. */
-export const addressesOn = ({ hosts }: Facts, link: Link): string[] =>
+export const addressesOn = ({ hosts }: ReplicaState, link: Link): string[] =>
   link.addresses
     .map(({ address }) => address)
     .filter((one) => !one.startsWith('fe80:'))

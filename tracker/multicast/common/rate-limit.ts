@@ -5,9 +5,9 @@
 const BUCKETS = 256
 const PERIOD_MS = 1000
 
-export class Allowance {
+export class QueryRateLimiter {
   private readonly used = new Uint8Array(BUCKETS)
-  private all = 0
+  private total = 0
   private sinceMs = Number.NEGATIVE_INFINITY
   private readonly perAddress: number
   private readonly totalLimit: number
@@ -19,17 +19,17 @@ export class Allowance {
   }
 
   /** Counts a query from this address, given as four 32-bit words. Returns false if it exceeds a limit. */
-  take(a0: number, a1: number, a2: number, a3: number, nowMs: number): boolean {
+  allow(a0: number, a1: number, a2: number, a3: number, nowMs: number): boolean {
     if (nowMs - this.sinceMs >= PERIOD_MS) {
       this.used.fill(0)
-      this.all = 0
+      this.total = 0
       this.sinceMs = nowMs
     }
     const mixed = Math.imul(a0 ^ Math.imul(a1, 0x85ebca6b) ^ Math.imul(a2, 0xc2b2ae35) ^ a3, 0x9e3779b1)
     const bucket = mixed >>> 24
-    if (this.all >= this.totalLimit || this.used[bucket]! >= this.perAddress) return false
+    if (this.total >= this.totalLimit || this.used[bucket]! >= this.perAddress) return false
     this.used[bucket]!++
-    this.all++
+    this.total++
     return true
   }
 }

@@ -19,7 +19,7 @@ import { openToReplica, putEndpoint } from './sockets.ts'
 /** Maximum response size, which is the upper limit of `--udp-max-response-size`. */
 export const MAX_RESPONSE_BYTES = 1472
 /** The replica counts as silent after this long. It must exceed the probe interval. */
-const SILENT_MS = 5000
+const SILENCE_TIMEOUT_MS = 5000
 const PROBE = encodeRequest({ kind: 'connect', transactionId: 0 })
 const LOOPBACK = mappedAddress('127.0.0.1')!
 
@@ -28,7 +28,7 @@ export class ReplicaUpstream {
   /** Header of the last response that was read. */
   readonly header = new ProxyHeader()
   private readonly from = new Int32Array(ADDRESS_WORDS)
-  private heardMs = Number.NEGATIVE_INFINITY
+  private lastSeenMs = Number.NEGATIVE_INFINITY
 
   constructor(replica: Endpoint) {
     putEndpoint(this.from, 0, replica)
@@ -39,7 +39,7 @@ export class ReplicaUpstream {
    * Queues a request for the replica. Addresses are 16 bytes. The queue is flushed by `send` or when it is
    * full.
    */
-  hand(
+  enqueue(
     client: Uint8Array,
     clientPort: number,
     to: Uint8Array,
@@ -76,18 +76,18 @@ export class ReplicaUpstream {
     for (let w = 0; w < words; w++) if (inbox.from[f + w] !== this.from[w]) return 0
     const head = this.header.read(inbox.bytes, i * inbox.strideWords * 4, inbox.lengths[i * 16 + 14]!)
     if (head === 0 || this.header.kind !== SPP) return 0
-    this.heardMs = nowMs
+    this.lastSeenMs = nowMs
     return head
   }
 
   /** Sends a liveness probe. Any replica answers a connect request that was not addressed to a group. */
   probe(nowMs: number): void {
-    this.hand(LOOPBACK, 1, LOOPBACK, 1, nowMs, PROBE, 0, CONNECT_BYTES)
+    this.enqueue(LOOPBACK, 1, LOOPBACK, 1, nowMs, PROBE, 0, CONNECT_BYTES)
     this.send()
   }
 
   /** True if the replica has not responded recently. */
   isSilent(nowMs: number): boolean {
-    return nowMs - this.heardMs > SILENT_MS
+    return nowMs - this.lastSeenMs > SILENCE_TIMEOUT_MS
   }
 }

@@ -7,10 +7,10 @@ import { Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/
 import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
 import { controlToken } from '../../admin/keys/network-key.ts'
 
-export type Facts = {
+export type ReplicaState = {
   readonly name: string
   readonly clusterId: string
-  readonly leads: boolean
+  readonly isLeader: boolean
   /** Name of the leader, or '' if none is known. */
   readonly leader: string
   /** Member names, sorted. */
@@ -37,17 +37,17 @@ const TIMEOUT_MS = 2000
 /** The replica counts as down after this long without a response. */
 const DOWN_AFTER_MS = 12_000
 
-export class ReplicaFacts {
+export class ReplicaStatePoller {
   /** The replica's state, or null if it is unknown. */
-  facts: Facts | null = null
+  state: ReplicaState | null = null
   /** Why the state is unknown, or '' if it is known. */
-  fault = "the replica's status has not been requested yet"
+  error = "the replica's status has not been requested yet"
   private readonly url: string
   private readonly keys: () => readonly string[]
   private readonly onChange: () => void
-  private client: { readonly of: readonly string[]; readonly client: ClusterClient } | null = null
-  private heardMs = Number.NEGATIVE_INFINITY
-  private refused = false
+  private client: { readonly keys: readonly string[]; readonly client: ClusterClient } | null = null
+  private lastSeenMs = Number.NEGATIVE_INFINITY
+  private tokenRejected = false
   private timer: NodeJS.Timeout | undefined
   private readonly stopping = new AbortController()
 
@@ -60,12 +60,12 @@ export class ReplicaFacts {
 
   /** Polls now and keeps polling until `stop` is called. */
   async run(): Promise<void> {
-    const before = JSON.stringify([this.facts, this.fault])
+    const before = JSON.stringify([this.state, this.error])
     await this.poll()
     if (this.stopping.signal.aborted) return
-    const pauseMs = this.refused ? POLL_REJECTED_MS : this.facts === null ? POLL_UNKNOWN_MS : POLL_MS
+    const pauseMs = this.tokenRejected ? POLL_REJECTED_MS : this.state === null ? POLL_UNKNOWN_MS : POLL_MS
     this.timer = setTimeout(() => void this.run(), pauseMs)
-    if (JSON.stringify([this.facts, this.fault]) !== before) this.onChange()
+    if (JSON.stringify([this.state, this.error]) !== before) this.onChange()
   }
 
   stop(): void {
@@ -75,28 +75,28 @@ export class ReplicaFacts {
 
   private async poll(): Promise<void> {
     const keys = this.keys()
-    if (this.client?.of !== keys)
-      this.client = { of: keys, client: clusterClient(this.url, keys.map(controlToken)) }
-    this.refused = false
+    if (this.client?.keys !== keys)
+      this.client = { keys: keys, client: clusterClient(this.url, keys.map(controlToken)) }
+    this.tokenRejected = false
     const options = { timeoutMs: TIMEOUT_MS, signal: this.stopping.signal }
     const found =
       keys.length === 0
         ? 'the network key is not available yet'
         : await this.client.client
             .status({}, options)
-            .then(factsOf, (error: unknown) => this.describeFailure(error))
+            .then(stateOf, (error: unknown) => this.describeFailure(error))
     if (found === null) return
-    this.facts = typeof found === 'string' ? null : found
-    this.fault = typeof found === 'string' ? found : ''
-    if (typeof found !== 'string') this.heardMs = performance.now()
+    this.state = typeof found === 'string' ? null : found
+    this.error = typeof found === 'string' ? found : ''
+    if (typeof found !== 'string') this.lastSeenMs = performance.now()
   }
 
   /** Describes a failed poll. Returns null within the grace period, since the replica may just be busy. */
   private describeFailure(error: unknown): string | null {
-    this.refused = ConnectError.from(error).code === Code.Unauthenticated
-    if (this.refused)
+    this.tokenRejected = ConnectError.from(error).code === Code.Unauthenticated
+    if (this.tokenRejected)
       return `the replica at ${this.url} uses a different network key; set --network-key-file to that key`
-    return performance.now() - this.heardMs < DOWN_AFTER_MS
+    return performance.now() - this.lastSeenMs < DOWN_AFTER_MS
       ? null
       : `no response from the replica's control API at ${this.url}`
   }
@@ -105,7 +105,7 @@ export class ReplicaFacts {
 /**
  * Extracts the state from a status response. Returns an error message if the replica is not a cluster member.
  */
-function factsOf({
+function stateOf({
   name,
   raft,
   bootstrapPendingReason,
@@ -113,7 +113,7 @@ function factsOf({
   httpPort,
   hosts,
   lsd,
-}: StatusResponse): Facts | string {
+}: StatusResponse): ReplicaState | string {
   if (raft === undefined) return `the replica is not a cluster member yet: ${bootstrapPendingReason}`
   if (raft.removed !== '') return `the replica was removed from its cluster: ${raft.removed}`
   const { clusterId, role, leaderName: leader } = raft
@@ -122,7 +122,7 @@ function factsOf({
   return {
     name,
     clusterId,
-    leads: role === Role.LEADER,
+    isLeader: role === Role.LEADER,
     leader,
     members,
     number,

@@ -43,10 +43,10 @@ export class SocketError extends Error {}
 
 class SocketBuilder {
   readonly fd: number
-  readonly what: string
+  readonly advertisement: string
 
-  constructor(family: 4 | 6, what: string) {
-    this.what = what
+  constructor(family: 4 | 6, advertisement: string) {
+    this.advertisement = advertisement
     this.fd = socket(family === 4 ? AF_INET : AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0) as number
     if (this.fd < 0) this.fail('socket')
   }
@@ -75,7 +75,7 @@ class SocketBuilder {
   }
 
   fail(step: string): never {
-    const error = new SocketError(`${this.what}: ${step} failed with ${errorName()}`)
+    const error = new SocketError(`${this.advertisement}: ${step} failed with ${errorName()}`)
     if (this.fd >= 0) close(this.fd)
     throw error
   }
@@ -93,10 +93,10 @@ export function putEndpoint(words: Int32Array, at: number, { host, port }: Endpo
 }
 
 /** Opens a batch socket that has joined a group on one link, with receive timestamps and a TTL of 1. */
-export function openGroup(link: Link, group: Endpoint, answerBytes: number): BatchSocket {
-  const fd = openGroupFile(link, group, 1)
+export function openGroup(link: Link, group: Endpoint, maxResponseBytes: number): BatchSocket {
+  const fd = openGroupFd(link, group, 1)
   const family = group.host.includes(':') ? 6 : 4
-  const boxes = { batch: BATCH, answerBytes }
+  const boxes = { batch: BATCH, maxResponseBytes }
   return new BatchSocket(fd, family, group.port, { received: true, sent: false }, boxes)
 }
 
@@ -104,7 +104,7 @@ export function openGroup(link: Link, group: Endpoint, answerBytes: number): Bat
  * Opens a socket that has joined a group on one link, and returns its file descriptor. `hops` is the TTL of
  * outgoing datagrams.
  */
-export function openGroupFile(link: Link, group: Endpoint, hops: number): number {
+export function openGroupFd(link: Link, group: Endpoint, hops: number): number {
   const family = group.host.includes(':') ? 6 : 4
   const builder = new SocketBuilder(family, `group ${group.host} on ${link.name}`)
   // Other processes on this machine may join the group too. Each gets every datagram.
@@ -140,10 +140,10 @@ export function openToReplica(replica: Endpoint, requestBytes: number, receiveBy
   const builder = new SocketBuilder(family, 'socket to the replica')
   builder.set(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
   const port = builder.bind(family, { host: family === 4 ? '0.0.0.0' : '::', port: 0 })
-  const boxes = { batch: BATCH, answerBytes: requestBytes, receiveBytes }
-  const made = new BatchSocket(builder.fd, family, port, { received: false, sent: false }, boxes)
-  for (let o = 0; o < BATCH; o++) putEndpoint(made.outbox.to, o * ADDRESS_WORDS, replica)
-  return made
+  const boxes = { batch: BATCH, maxResponseBytes: requestBytes, receiveBytes }
+  const socket = new BatchSocket(builder.fd, family, port, { received: false, sent: false }, boxes)
+  for (let o = 0; o < BATCH; o++) putEndpoint(socket.outbox.to, o * ADDRESS_WORDS, replica)
+  return socket
 }
 
 /** Scratch memory for one struct timespec (four 32-bit words) per clock. */

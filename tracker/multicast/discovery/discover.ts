@@ -3,7 +3,7 @@
 // leader's response is used.
 
 import type { Endpoint } from '@skep/cli/options/values.ts'
-import { type Found, queryLinks } from '../common/discovery-client.ts'
+import { type DiscoveredCluster, queryLinks } from '../common/discovery-client.ts'
 import { browseLinks } from '../dns-sd/browsing.ts'
 import type { Link } from '../common/links.ts'
 
@@ -15,16 +15,16 @@ export async function discoverTrackers(
   links: readonly Link[],
   groups: { readonly group: Endpoint | null; readonly group6: Endpoint | null },
   timeoutMs: number,
-): Promise<Found[]> {
-  const enough = new AbortController()
+): Promise<DiscoveredCluster[]> {
+  const signal = new AbortController()
   let timer: NodeJS.Timeout | undefined
-  const then = (found: Found[]): Found[] => {
-    if (found.length > 0) timer ??= setTimeout(() => enough.abort(), OTHER_MS)
+  const then = (found: DiscoveredCluster[]): DiscoveredCluster[] => {
+    if (found.length > 0) timer ??= setTimeout(() => signal.abort(), OTHER_MS)
     return found
   }
   const methods = [
-    queryLinks(links, groups, timeoutMs, enough.signal),
-    browseLinks(links, timeoutMs, enough.signal),
+    queryLinks(links, groups, timeoutMs, signal.signal),
+    browseLinks(links, timeoutMs, signal.signal),
   ]
   const [queried, browsed] = await Promise.allSettled(methods.map((method) => method.then(then)))
   clearTimeout(timer)

@@ -6,10 +6,10 @@ import type { Socket } from 'node:dgram'
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
 import type { Counts } from '../common/counters.ts'
-import type { Facts } from '../common/replica-state.ts'
+import type { ReplicaState } from '../common/replica-state.ts'
 import { groupsOn, type Link } from '../common/links.ts'
-import { openLocal } from '../common/local-socket.ts'
-import { type Advertised, advertisedOf, GROUPS } from './records.ts'
+import { openLocalSocket } from '../common/local-socket.ts'
+import { type Advertisement, advertisementOf, GROUPS } from './records.ts'
 import { type MdnsOutput, Responder } from './responder.ts'
 
 /**
@@ -38,9 +38,9 @@ class LinkAdvertiser {
 
   private open(): void {
     try {
-      this.socket = openLocal(this.link, this.group, HOPS, this.counts, (bytes, from) => {
+      this.socket = openLocalSocket(this.link, this.group, HOPS, this.counts, (bytes, from) => {
         const message = decodeDns(bytes)
-        if (message !== null) this.send(this.responder.take({ message, ...from }, performance.now()))
+        if (message !== null) this.send(this.responder.receive({ message, ...from }, performance.now()))
       })
       this.send([])
     } catch {
@@ -48,11 +48,11 @@ class LinkAdvertiser {
     }
   }
 
-  say(what: Advertised): void {
-    const text = JSON.stringify(what)
+  advertise(advertisement: Advertisement): void {
+    const text = JSON.stringify(advertisement)
     if (text === this.current) return
     this.current = text
-    this.send(this.responder.advertise(what, performance.now()))
+    this.send(this.responder.advertise(advertisement, performance.now()))
   }
 
   /** Sends the messages and schedules the responder's next tick. */
@@ -81,7 +81,7 @@ class LinkAdvertiser {
   }
 }
 
-export class Advertising {
+export class Advertiser {
   /** Advertisers by link and group. */
   private readonly advertisers = new Map<string, LinkAdvertiser>()
   private readonly counts: Counts
@@ -91,17 +91,17 @@ export class Advertising {
   }
 
   /** Updates the advertisements. Null facts mean that the replica is down, and goodbye packets are sent. */
-  serve(links: readonly Link[], facts: Facts | null): void {
+  serve(links: readonly Link[], state: ReplicaState | null): void {
     const before = new Set(this.advertisers.keys())
-    for (const link of facts === null ? [] : links) {
-      const what = advertisedOf(facts!, link)
-      if (what === null) continue
+    for (const link of state === null ? [] : links) {
+      const advertisement = advertisementOf(state!, link)
+      if (advertisement === null) continue
       for (const group of groupsOn(link, GROUPS)) {
         const key = JSON.stringify([link, group.host])
         const advertiser = this.advertisers.get(key) ?? new LinkAdvertiser(link, group, this.counts)
         this.advertisers.set(key, advertiser)
         before.delete(key)
-        advertiser.say(what)
+        advertiser.advertise(advertisement)
       }
     }
     for (const key of before) {

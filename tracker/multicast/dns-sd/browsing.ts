@@ -7,9 +7,9 @@ import { randomInt } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
 import { isAnnounceUrl, isClusterId, isName } from '@skep/wire/tracker/discovery.ts'
 import { decodeDns, encodeDns, type Question } from '@skep/wire/net/dns.ts'
-import { type Found, openQuerySocket } from '../common/discovery-client.ts'
+import { type DiscoveredCluster, openQuerySocket } from '../common/discovery-client.ts'
 import { groupsOn, type Link } from '../common/links.ts'
-import { Findings, type NamedService } from './resolver.ts'
+import { ServiceResolver, type NamedService } from './resolver.ts'
 import { GROUPS, SKEP, TRACKER } from './records.ts'
 
 /** Retransmission interval for queries. */
@@ -25,20 +25,20 @@ export async function browseLinks(
   links: readonly Link[],
   timeoutMs: number,
   enough = new AbortController().signal,
-): Promise<Found[]> {
+): Promise<DiscoveredCluster[]> {
   const id = randomInt(1, 0x10000)
-  const findings = new Findings(TYPES)
+  const resolver = new ServiceResolver(TYPES)
   const from = new Set<string>()
   let newRecord = new AbortController()
-  const heard = (bytes: Uint8Array, address: string): void => {
+  const onResponse = (bytes: Uint8Array, address: string): void => {
     const message = decodeDns(bytes)
-    if (message === null || message.id !== id || !findings.take(message)) return
+    if (message === null || message.id !== id || !resolver.addResponse(message)) return
     from.add(address)
     newRecord.abort()
   }
   const targets = links.flatMap((link) => groupsOn(link, GROUPS).map((group) => ({ link, group })))
   const opened = await Promise.allSettled(
-    targets.map(({ link, group }) => openQuerySocket(link, group, heard)),
+    targets.map(({ link, group }) => openQuerySocket(link, group, onResponse)),
   )
   const sockets = opened.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
   const query = (questions: readonly Question[]): void => {
@@ -47,41 +47,41 @@ export async function browseLinks(
     for (const { socket, group } of sockets) socket.send(bytes, group.port, group.host, () => {})
   }
   try {
-    const refused = opened.find((one) => one.status === 'rejected')
-    if (sockets.length === 0) throw refused?.reason ?? new Error('no interface has an address')
+    const failure = opened.find((one) => one.status === 'rejected')
+    if (sockets.length === 0) throw failure?.reason ?? new Error('no interface has an address')
     const until = performance.now() + timeoutMs
     const services = TYPES.map((name): Question => ({ name, type: 'PTR', unicast: false }))
     query(services)
     for (let round = 0; round < MAX_ROUNDS && !enough.aborted && performance.now() < until; round++) {
-      const complete = findings.services().length > 0 && findings.missing().length === 0
+      const complete = resolver.services().length > 0 && resolver.missingQuestions().length === 0
       const longest = Math.min(complete ? QUIET_MS : RETRANSMIT_MS, until - performance.now())
       newRecord = new AbortController()
       const signal = AbortSignal.any([newRecord.signal, enough])
       const quiet = await wait(longest, true, { signal }).catch(() => false)
       if (quiet && complete) break
-      const missing = findings.missing()
+      const missing = resolver.missingQuestions()
       if (missing.length > 0) query(missing)
       else if (quiet) query(services)
     }
   } finally {
     for (const { socket } of sockets) socket.close()
   }
-  return foundOf(findings.services(), [...from])
+  return groupByCluster(resolver.services(), [...from])
 }
 
 /** Groups Skep replicas by cluster. Other trackers are returned individually, with an empty cluster ID. */
-export function foundOf(services: readonly NamedService[], from: readonly string[]): Found[] {
+export function groupByCluster(services: readonly NamedService[], from: readonly string[]): DiscoveredCluster[] {
   const clusters = new Map<string, { members: Set<string>; urls: Set<string> }>()
-  const others: Found[] = []
-  for (const { texts, instance, type, addresses, port } of services) {
-    const cluster = texts.get('cluster') ?? ''
-    const name = texts.get('name') ?? ''
+  const others: DiscoveredCluster[] = []
+  for (const { txt, instance, type, addresses, port } of services) {
+    const cluster = txt.get('cluster') ?? ''
+    const name = txt.get('name') ?? ''
     if (isClusterId(cluster) && isName(name)) {
       const known = clusters.get(cluster) ?? { members: new Set(), urls: new Set() }
       clusters.set(cluster, known)
       known.members.add(name)
       for (const key of ['udp', 'udp6', 'http', 'http6'])
-        if (isAnnounceUrl(texts.get(key) ?? '')) known.urls.add(texts.get(key)!)
+        if (isAnnounceUrl(txt.get(key) ?? '')) known.urls.add(txt.get(key)!)
     } else if (type === TYPES[1]) {
       const urls = addresses
         .filter((address) => !address.startsWith('fe80:'))

@@ -9,7 +9,7 @@ import {
   MDNS_PORT,
   sameName,
 } from '@skep/wire/net/dns.ts'
-import type { Facts } from '../common/replica-state.ts'
+import type { ReplicaState } from '../common/replica-state.ts'
 import type { Link } from '../common/links.ts'
 import { addressesOn } from '../common/presence.ts'
 
@@ -24,10 +24,10 @@ export type Service = {
   readonly type: string
   readonly port: number
   /** TXT strings of the form KEY=VALUE, up to 255 bytes each. */
-  readonly texts: readonly string[]
+  readonly txt: readonly string[]
 }
 
-export type Advertised = {
+export type Advertisement = {
   /** Human-readable instance name: one label of up to 63 bytes. */
   readonly instance: string
   /** Host name for these services. The machine's own name belongs to the system's responder. */
@@ -53,10 +53,10 @@ export const TRACKER = '_bittorrent-tracker._udp'
 export const SKEP = '_skep._tcp'
 
 /** Returns a replica's advertisement for a link, or null if it does not accept announces there. */
-export function advertisedOf(facts: Facts, link: Link): Advertised | null {
-  const addresses = addressesOn(facts, link)
+export function advertisementOf(state: ReplicaState, link: Link): Advertisement | null {
+  const addresses = addressesOn(state, link)
   if (addresses.length === 0) return null
-  const { name, number, clusterId, udpPort, httpPort } = facts
+  const { name, number, clusterId, udpPort, httpPort } = state
   const urls = (scheme: string, port: number): string[] =>
     port === 0
       ? []
@@ -64,13 +64,13 @@ export function advertisedOf(facts: Facts, link: Link): Advertised | null {
           const v6 = address.includes(':')
           return `${scheme}${v6 ? '6' : ''}=${scheme}://${v6 ? `[${address}]` : address}:${port}/announce`
         })
-  const texts = [
+  const txt = [
     ...['txtvers=1', `cluster=${clusterId}`, `name=${name}`, `id=${number}`],
     ...firstOfEachKey([...urls('udp', udpPort), ...urls('http', httpPort)]),
   ]
   const services = [
-    { type: TRACKER, port: udpPort, texts },
-    { type: SKEP, port: httpPort, texts },
+    { type: TRACKER, port: udpPort, txt },
+    { type: SKEP, port: httpPort, txt },
   ].filter(({ port }) => port !== 0)
   const cluster = clusterId.slice(0, CLUSTER_DIGITS)
   const maxNameLength = MAX_LABEL_BYTES - 'Skep  '.length - CLUSTER_DIGITS - ' (99)'.length
@@ -84,16 +84,16 @@ const firstOfEachKey = (texts: readonly string[]): string[] =>
   [...new Map(texts.toReversed().map((text) => [text.split('=')[0], text])).values()].toReversed()
 
 /** Returns the records of an advertisement. Unique records have the cache-flush bit (`flush`) set. */
-export function recordsOf({ instance, host, addresses, services }: Advertised): DnsRecord[] {
+export function recordsOf({ instance, host, addresses, services }: Advertisement): DnsRecord[] {
   const target = `${escapeLabel(host)}.local`
   const shared = { ttlSeconds: OTHER_TTL_SECONDS, flush: false } as const
-  const records = services.flatMap(({ type, port, texts }): DnsRecord[] => {
+  const records = services.flatMap(({ type, port, txt }): DnsRecord[] => {
     const name = `${escapeLabel(instance)}.${type}.local`
     return [
       { ...shared, name: `${type}.local`, type: 'PTR', target: name },
       { ...shared, name: ALL_TYPES, type: 'PTR', target: `${type}.local` },
       { name, type: 'SRV', port, target, ttlSeconds: HOST_TTL_SECONDS, flush: true },
-      { name, type: 'TXT', strings: texts, ttlSeconds: OTHER_TTL_SECONDS, flush: true },
+      { name, type: 'TXT', strings: txt, ttlSeconds: OTHER_TTL_SECONDS, flush: true },
     ]
   })
   const hosts = addresses.map((address): DnsRecord => {
@@ -132,11 +132,11 @@ export function sameRecord(a: DnsRecord, b: DnsRecord): boolean {
 }
 
 /** Returns the advertisement with numbered names, after `conflicts` name conflicts. */
-export const renamed = (what: Advertised, conflicts: number): Advertised =>
+export const renamed = (advertisement: Advertisement, conflicts: number): Advertisement =>
   conflicts === 0
-    ? what
+    ? advertisement
     : {
-        ...what,
-        instance: `${what.instance} (${conflicts + 1})`,
-        host: `${what.host}-${conflicts + 1}`,
+        ...advertisement,
+        instance: `${advertisement.instance} (${conflicts + 1})`,
+        host: `${advertisement.host}-${conflicts + 1}`,
       }

@@ -18,12 +18,12 @@ export type NamedService = {
   readonly port: number
   readonly addresses: readonly string[]
   /** TXT attributes by key. If a key repeats, the first value wins. */
-  readonly texts: ReadonlyMap<string, string>
+  readonly txt: ReadonlyMap<string, string>
 }
 
 const MAX_RECORDS = 1024
 
-export class Findings {
+export class ServiceResolver {
   private readonly types: readonly string[]
   private readonly records: DnsRecord[] = []
 
@@ -32,7 +32,7 @@ export class Findings {
   }
 
   /** Stores a response's records. Returns true if any of them was new. */
-  take({ response, answers, additionals }: DnsMessage): boolean {
+  addResponse({ response, answers, additionals }: DnsMessage): boolean {
     if (!response) return false
     const before = this.records.length
     for (const record of [...answers, ...additionals])
@@ -47,10 +47,10 @@ export class Findings {
   }
 
   /** Returns the questions needed to resolve the known service instances. */
-  missing(): Question[] {
+  missingQuestions(): Question[] {
     const question = (name: string, type: string): Question => ({ name, type, unicast: false })
     return this.instances().flatMap(({ target }) => {
-      const [srv] = this.of('SRV', target)
+      const [srv] = this.recordsOf('SRV', target)
       if (srv === undefined) return [question(target, 'SRV'), question(target, 'TXT')]
       return this.addressesOf(srv.target).length > 0
         ? []
@@ -61,24 +61,24 @@ export class Findings {
   /** Returns the services whose port and address are known. */
   services(): NamedService[] {
     return this.instances().flatMap(({ name: type, target }) => {
-      const [srv] = this.of('SRV', target)
+      const [srv] = this.recordsOf('SRV', target)
       const addresses = srv === undefined ? [] : this.addressesOf(srv.target)
       if (addresses.length === 0) return []
-      const strings = this.of('TXT', target).flatMap((record) => record.strings)
+      const strings = this.recordsOf('TXT', target).flatMap((record) => record.strings)
       const texts = strings.map((text) => text.split(/=(.*)/s) as [string, string?])
       return {
         ...{ type, port: srv!.port, addresses },
         instance: labelsOf(target)[0] ?? '',
-        texts: new Map(texts.toReversed().map(([key, value]) => [key.toLowerCase(), value ?? ''])),
+        txt: new Map(texts.toReversed().map(([key, value]) => [key.toLowerCase(), value ?? ''])),
       }
     })
   }
 
   private instances(): (DnsRecord & { readonly type: 'PTR' })[] {
-    return this.types.flatMap((type) => this.of('PTR', type))
+    return this.types.flatMap((type) => this.recordsOf('PTR', type))
   }
 
-  private of<T extends RecordData['type']>(type: T, name: string): (DnsRecord & { readonly type: T })[] {
+  private recordsOf<T extends RecordData['type']>(type: T, name: string): (DnsRecord & { readonly type: T })[] {
     return this.records.filter(
       (record): record is DnsRecord & { readonly type: T } =>
         record.type === type && sameName(record.name, name),
@@ -86,6 +86,6 @@ export class Findings {
   }
 
   private addressesOf(host: string): string[] {
-    return [...this.of('A', host), ...this.of('AAAA', host)].map(({ address }) => address)
+    return [...this.recordsOf('A', host), ...this.recordsOf('AAAA', host)].map(({ address }) => address)
   }
 }

@@ -6,14 +6,14 @@ import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { type DnsMessage, type DnsRecord, decodeDns, encodeDns, type Question } from '@skep/wire/net/dns.ts'
-import type { Advertised } from './records.ts'
+import type { Advertisement } from './records.ts'
 import { type MdnsOutput, Responder } from './responder.ts'
 
-const replica = (name: string, port = 8168): Advertised => ({
+const replica = (name: string, port = 8168): Advertisement => ({
   instance: name,
   host: name.toLowerCase(),
   addresses: ['10.0.0.1', 'fd00::1'],
-  services: [{ type: '_skep._tcp', port, texts: ['id=1'] }],
+  services: [{ type: '_skep._tcp', port, txt: ['id=1'] }],
 })
 
 const dataOf = (record: DnsRecord): string => {
@@ -32,8 +32,8 @@ const recordLine = (record: DnsRecord): string => {
 function show({ message, to }: MdnsOutput): string[] {
   const sent = decodeDns(encodeDns(message))
   assert.ok(sent !== null)
-  const lines = (what: string, records: readonly DnsRecord[]): string[] =>
-    records.map((record) => `  ${what}${recordLine(record)}`)
+  const lines = (advertisement: string, records: readonly DnsRecord[]): string[] =>
+    records.map((record) => `  ${advertisement}${recordLine(record)}`)
   const query = message.questions.map(({ name, type }) => `  ${name} ${type}?`)
   return [
     `${to === null ? 'to all' : `to ${to.address}:${to.port}`}${message.id === 0 ? '' : ` #${message.id}`}`,
@@ -96,7 +96,7 @@ test('probes, announces, defends and releases names, and responds to queries', a
       command === 'leave'
         ? responder.advertise(null, now)
         : command === 'hear'
-          ? responder.take(
+          ? responder.receive(
               { message: read(input), address: '10.0.0.9', port: Number(options.get('from') ?? 5353) },
               now,
             )
@@ -122,7 +122,7 @@ test('output stays bounded under a flood of queries and conflicts, and the respo
   ]
   for (let i = 0; i < 20_000; i++, now += 1) {
     const port = random.chance(0.2) ? 4000 : 5353
-    output += responder.take({ message: read(random.pick(texts)), address: '10.0.0.9', port }, now).length
+    output += responder.receive({ message: read(random.pick(texts)), address: '10.0.0.9', port }, now).length
     if (responder.nextMs <= now) output += responder.tick(now).length
   }
   // Over twenty seconds: at most fifty unicast responses per second, plus some multicast ones.
@@ -130,5 +130,5 @@ test('output stays bounded under a flood of queries and conflicts, and the respo
   for (; responder.nextMs < Number.POSITIVE_INFINITY; now = Math.max(now, responder.nextMs))
     responder.tick(now)
   const query = { message: read('_skep._tcp.local PTR?'), address: '10.0.0.9', port: 4000 }
-  assert.equal(responder.take(query, now + 2000).length, 1)
+  assert.equal(responder.receive(query, now + 2000).length, 1)
 })

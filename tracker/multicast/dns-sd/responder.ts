@@ -11,7 +11,7 @@ import {
   sameName,
 } from '@skep/wire/net/dns.ts'
 import {
-  type Advertised,
+  type Advertisement,
   isServiceEnumeration,
   nsecRecordsOf,
   recordsOf,
@@ -52,21 +52,21 @@ const LEGACY_SECONDS = 10
 const MAX_UNICASTS_PER_SECOND = 50
 
 /** A scheduled response. `asker` is the querier's address, or '' if there were several. */
-type Due = { readonly atMs: number; readonly asker: string }
+type ScheduledResponse = { readonly atMs: number; readonly querier: string }
 
-const NOTHING = { id: 0, truncated: false, questions: [], answers: [], authorities: [], additionals: [] }
+const EMPTY_MESSAGE = { id: 0, truncated: false, questions: [], answers: [], authorities: [], additionals: [] }
 const response = (answers: readonly DnsRecord[], additionals: readonly DnsRecord[] = []): DnsMessage => ({
-  ...NOTHING,
+  ...EMPTY_MESSAGE,
   response: true,
   answers,
   additionals,
 })
-const toAll = (message: DnsMessage): MdnsOutput => ({ message, to: null })
+const toMulticast = (message: DnsMessage): MdnsOutput => ({ message, to: null })
 
 export class Responder {
   private readonly random: () => number
-  private what: Advertised | null = null
-  private own: readonly DnsRecord[] = []
+  private advertisement: Advertisement | null = null
+  private records: readonly DnsRecord[] = []
   private nsecRecords: readonly DnsRecord[] = []
   private probing = false
   /** Number of probes or announcements sent, and when the next is due. */
@@ -75,7 +75,7 @@ export class Responder {
   private renames = 0
   private conflicts = 0
   private conflictsSinceMs = Number.NEGATIVE_INFINITY
-  private readonly due = new Map<DnsRecord, Due>()
+  private readonly scheduled = new Map<DnsRecord, ScheduledResponse>()
   /** When each record was last multicast. */
   private readonly lastMulticastMs = new Map<DnsRecord, number>()
   private unicasts = 0
@@ -88,47 +88,47 @@ export class Responder {
 
   /** The instance name, including any suffix added after conflicts. */
   get instance(): string {
-    return this.what === null ? '' : renamed(this.what, this.renames).instance
+    return this.advertisement === null ? '' : renamed(this.advertisement, this.renames).instance
   }
 
   /** Time at which `tick` must next be called. */
   get nextMs(): number {
     let next = this.stepMs
-    for (const { atMs } of this.due.values()) next = Math.min(next, atMs)
+    for (const { atMs } of this.scheduled.values()) next = Math.min(next, atMs)
     return next
   }
 
   /**
    * Replaces the advertisement, or withdraws it if `what` is null. Returns goodbyes for the removed records.
    */
-  advertise(what: Advertised | null, nowMs: number): MdnsOutput[] {
-    const before = this.isPresent ? this.own : []
+  advertise(advertisement: Advertisement | null, nowMs: number): MdnsOutput[] {
+    const before = this.isAdvertised ? this.records : []
     const names = this.names()
-    this.what = what
+    this.advertisement = advertisement
     this.rebuildRecords()
     const gone = before.filter(
-      (old) => !isServiceEnumeration(old) && !this.own.some((now) => this.replaces(now, old)),
+      (old) => !isServiceEnumeration(old) && !this.records.some((now) => this.replaces(now, old)),
     )
-    if (what === null) this.stepMs = Number.POSITIVE_INFINITY
-    else if (this.isPresent && this.names() === names) this.begin(false, nowMs)
+    if (advertisement === null) this.stepMs = Number.POSITIVE_INFINITY
+    else if (this.isAdvertised && this.names() === names) this.begin(false, nowMs)
     else this.begin(true, nowMs + this.random() * PROBE_MS)
-    return gone.length === 0 ? [] : [toAll(response(gone.map((old) => ({ ...old, ttlSeconds: 0 }))))]
+    return gone.length === 0 ? [] : [toMulticast(response(gone.map((old) => ({ ...old, ttlSeconds: 0 }))))]
   }
 
   /** Returns the messages that are due. */
   tick(nowMs: number): MdnsOutput[] {
-    const said: MdnsOutput[] = []
-    if (nowMs >= this.stepMs) said.push(this.step(nowMs))
+    const outputs: MdnsOutput[] = []
+    if (nowMs >= this.stepMs) outputs.push(this.step(nowMs))
     const answers: DnsRecord[] = []
-    for (const [record, { atMs }] of this.due) if (atMs <= nowMs) answers.push(record)
-    if (answers.length === 0) return said
-    for (const record of answers) this.due.delete(record)
-    return [...said, this.multicast(response(answers, this.additionalsFor(answers)), nowMs)]
+    for (const [record, { atMs }] of this.scheduled) if (atMs <= nowMs) answers.push(record)
+    if (answers.length === 0) return outputs
+    for (const record of answers) this.scheduled.delete(record)
+    return [...outputs, this.multicast(response(answers, this.additionalsFor(answers)), nowMs)]
   }
 
   /** Handles a received message. Returns any immediate responses. */
-  take(heard: MdnsInput, nowMs: number): MdnsOutput[] {
-    const { message, port } = heard
+  receive(input: MdnsInput, nowMs: number): MdnsOutput[] {
+    const { message, port } = input
     if (message.response) {
       if (port === MDNS_PORT) this.onResponse(message, nowMs)
       return []
@@ -137,11 +137,11 @@ export class Responder {
       if (port === MDNS_PORT) this.tiebreak(message, nowMs)
       return []
     }
-    return this.isPresent ? this.onQuery(heard, nowMs) : []
+    return this.isAdvertised ? this.onQuery(input, nowMs) : []
   }
 
-  private get isPresent(): boolean {
-    return this.own.length > 0 && !this.probing
+  private get isAdvertised(): boolean {
+    return this.records.length > 0 && !this.probing
   }
 
   private names(): string {
@@ -149,9 +149,9 @@ export class Responder {
   }
 
   private rebuildRecords(): void {
-    this.own = this.what === null ? [] : recordsOf(renamed(this.what, this.renames))
-    this.nsecRecords = nsecRecordsOf(this.own)
-    this.due.clear()
+    this.records = this.advertisement === null ? [] : recordsOf(renamed(this.advertisement, this.renames))
+    this.nsecRecords = nsecRecordsOf(this.records)
+    this.scheduled.clear()
     this.lastMulticastMs.clear()
   }
 
@@ -171,18 +171,18 @@ export class Responder {
       this.steps++
       this.stepMs = nowMs + PROBE_MS
       const questions = this.nsecRecords.map(({ name }): Question => ({ name, type: 'ANY', unicast: false }))
-      const authorities = this.own.filter(({ flush }) => flush).map((record) => ({ ...record, flush: false }))
-      return toAll({ ...NOTHING, response: false, questions, authorities })
+      const authorities = this.records.filter(({ flush }) => flush).map((record) => ({ ...record, flush: false }))
+      return toMulticast({ ...EMPTY_MESSAGE, response: false, questions, authorities })
     }
     if (this.probing) this.begin(false, nowMs)
     this.steps++
     this.stepMs = this.steps < ANNOUNCEMENTS ? nowMs + ANNOUNCE_MS : Number.POSITIVE_INFINITY
-    return this.multicast(response(this.own), nowMs)
+    return this.multicast(response(this.records), nowMs)
   }
 
   private multicast(message: DnsMessage, nowMs: number): MdnsOutput {
     for (const record of message.answers) this.lastMulticastMs.set(record, nowMs)
-    return toAll(message)
+    return toMulticast(message)
   }
 
   /**
@@ -190,17 +190,17 @@ export class Responder {
    * conflicts (section 9).
    */
   private onResponse({ answers, additionals }: DnsMessage, nowMs: number): void {
-    const said = [...answers, ...additionals].filter(({ ttlSeconds }) => ttlSeconds > 0)
-    for (const record of said)
-      for (const [waiting] of this.due)
-        if (sameRecord(waiting, record) && record.ttlSeconds >= waiting.ttlSeconds) this.due.delete(waiting)
+    const outputs = [...answers, ...additionals].filter(({ ttlSeconds }) => ttlSeconds > 0)
+    for (const record of outputs)
+      for (const [waiting] of this.scheduled)
+        if (sameRecord(waiting, record) && record.ttlSeconds >= waiting.ttlSeconds) this.scheduled.delete(waiting)
     const conflictsWithOurs = (record: DnsRecord): boolean => {
-      const ours = this.own.filter(
+      const ours = this.records.filter(
         ({ flush, type, name }) => flush && type === record.type && sameName(name, record.name),
       )
       return ours.length > 0 && !ours.some((one) => sameRecord(one, record))
     }
-    if (!said.some(conflictsWithOurs)) return
+    if (!outputs.some(conflictsWithOurs)) return
     if (nowMs - this.conflictsSinceMs > CONFLICTS_MS) {
       this.conflicts = 0
       this.conflictsSinceMs = nowMs
@@ -223,7 +223,7 @@ export class Responder {
           .map(orderOf)
           .sort(compareBytes)
       const theirs = of(authorities)
-      if (theirs.length > 0 && compareLists(of(this.own), theirs) < 0) {
+      if (theirs.length > 0 && compareLists(of(this.records), theirs) < 0) {
         this.begin(true, nowMs + TIEBREAK_DELAY_MS)
         return
       }
@@ -232,45 +232,45 @@ export class Responder {
 
   private onQuery({ message, address, port }: MdnsInput, nowMs: number): MdnsOutput[] {
     const { questions, answers, truncated, authorities } = message
-    const known = this.own.filter((record) =>
+    const known = this.records.filter((record) =>
       answers.some((one) => sameRecord(one, record) && one.ttlSeconds * 2 >= record.ttlSeconds),
     )
-    const knows = (record: DnsRecord): boolean => known.includes(record)
+    const isKnownAnswer = (record: DnsRecord): boolean => known.includes(record)
     // A query without questions continues that querier's known-answer list (section 7.2).
     if (questions.length === 0)
-      for (const [record, { asker }] of this.due)
-        if (asker === address && knows(record)) this.due.delete(record)
+      for (const [record, { querier }] of this.scheduled)
+        if (querier === address && isKnownAnswer(record)) this.scheduled.delete(record)
     const legacy = port !== MDNS_PORT
     const direct = new Set<DnsRecord>()
     for (const question of questions)
       for (const record of this.answersTo(question)) {
-        if (knows(record)) continue
-        const said = this.lastMulticastMs.get(record) ?? Number.NEGATIVE_INFINITY
+        if (isKnownAnswer(record)) continue
+        const outputs = this.lastMulticastMs.get(record) ?? Number.NEGATIVE_INFINITY
         // Unicast only if the record was multicast within a quarter of its TTL (section 5.4).
-        const fresh = nowMs - said < record.ttlSeconds * 250
+        const fresh = nowMs - outputs < record.ttlSeconds * 250
         if (legacy || (question.unicast && fresh)) direct.add(record)
         else {
           const schedule = truncated ? TRUNCATED_MS : record.flush ? null : SHARED_MS
           const atMs =
             nowMs + (schedule === null ? 0 : schedule[0] + this.random() * (schedule[1] - schedule[0]))
-          const soonest = said + (authorities.length > 0 ? DEFEND_MS : REPEAT_MS)
-          this.schedule(record, { atMs: Math.max(atMs, soonest), asker: address })
+          const soonest = outputs + (authorities.length > 0 ? DEFEND_MS : REPEAT_MS)
+          this.schedule(record, { atMs: Math.max(atMs, soonest), querier: address })
         }
       }
     if (direct.size === 0 || !this.mayUnicast(nowMs)) return []
-    const said = [...direct]
-    const all = response(said, this.additionalsFor(said))
+    const outputs = [...direct]
+    const all = response(outputs, this.additionalsFor(outputs))
     return [{ to: { address, port }, message: legacy ? forLegacy(all, message) : all }]
   }
 
-  private schedule(record: DnsRecord, due: Due): void {
-    const before = this.due.get(record)
-    const asker = before === undefined || before.asker === due.asker ? due.asker : ''
-    this.due.set(record, { atMs: Math.min(due.atMs, before?.atMs ?? due.atMs), asker })
+  private schedule(record: DnsRecord, due: ScheduledResponse): void {
+    const before = this.scheduled.get(record)
+    const querier = before === undefined || before.querier === due.querier ? due.querier : ''
+    this.scheduled.set(record, { atMs: Math.min(due.atMs, before?.atMs ?? due.atMs), querier })
   }
 
   private answersTo({ name, type }: Question): readonly DnsRecord[] {
-    const found = this.own.filter(
+    const found = this.records.filter(
       (record) => (type === 'ANY' || type === record.type) && sameName(record.name, name),
     )
     return found.length > 0 ? found : this.nsecRecords.filter((record) => sameName(record.name, name))
@@ -281,7 +281,7 @@ export class Responder {
     const found = new Set<DnsRecord>()
     const follow = (record: DnsRecord): void => {
       if (record.type !== 'PTR' && record.type !== 'SRV') return
-      for (const next of this.own)
+      for (const next of this.records)
         if (next.flush && sameName(next.name, record.target) && !found.has(next)) {
           found.add(next)
           follow(next)
@@ -301,14 +301,14 @@ export class Responder {
 }
 
 /** Adapts a response for a legacy unicast querier (RFC 6762, section 6.7). */
-function forLegacy(said: DnsMessage, { id, questions }: DnsMessage): DnsMessage {
+function forLegacy(outputs: DnsMessage, { id, questions }: DnsMessage): DnsMessage {
   const plain = (record: DnsRecord): DnsRecord => ({
     ...record,
     flush: false,
     ttlSeconds: Math.min(record.ttlSeconds, LEGACY_SECONDS),
   })
-  const { answers, additionals } = said
-  return { ...said, id, questions, answers: answers.map(plain), additionals: additionals.map(plain) }
+  const { answers, additionals } = outputs
+  return { ...outputs, id, questions, answers: answers.map(plain), additionals: additionals.map(plain) }
 }
 
 function compareBytes(a: Uint8Array, b: Uint8Array): number {

@@ -11,11 +11,11 @@ import { decodeLocalAnnounce, LSD_GROUP_4, LSD_GROUP_6, LSD_PORT } from '@skep/w
 import { MAX_PROXY_V2_BYTES, mappedAddress, ProxyHeader, SPP, writeProxyV2 } from '@skep/wire/net/proxy-header.ts'
 import { decodeUdpResponse, EVENT_NONE, EVENT_STOPPED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import type { Counts } from '../common/counters.ts'
-import type { Facts } from '../common/replica-state.ts'
+import type { ReplicaState } from '../common/replica-state.ts'
 import { groupsOn, type Link } from '../common/links.ts'
-import { openLocal } from '../common/local-socket.ts'
+import { openLocalSocket } from '../common/local-socket.ts'
 import type { Clocks } from '../common/sockets.ts'
-import { HeardPeers, type InSwarms } from './peer-cache.ts'
+import { LsdPeerCache, type PeerWithSwarms } from './peer-cache.ts'
 
 const GROUPS = {
   group: { host: LSD_GROUP_4, port: LSD_PORT },
@@ -32,22 +32,22 @@ const SWEEP_MS = 5000
 const MAX_DEPARTURES_PER_SWEEP = 64
 
 type Request = {
-  readonly peer: InSwarms
-  readonly left: boolean
+  readonly peer: PeerWithSwarms
+  readonly hasLeft: boolean
   readonly atMs: number
   /** Empty for a connect request. */
   readonly infoHash: string
 }
 
-export type BridgeParts = {
+export type LsdBridgeOptions = {
   readonly replica: Endpoint
   readonly clocks: Clocks
   readonly counts: Counts
 }
 
-export class Bridge {
-  private readonly parts: BridgeParts
-  private readonly heard = new HeardPeers()
+export class LsdBridge {
+  private readonly options: LsdBridgeOptions
+  private readonly peerCache = new LsdPeerCache()
   private readonly sockets = new Map<string, Socket>()
   /** Pending requests by transaction ID. */
   private readonly waiting = new Map<number, Request>()
@@ -55,14 +55,14 @@ export class Bridge {
   private toReplica: Socket | null = null
   private timer: NodeJS.Timeout | undefined
 
-  constructor(parts: BridgeParts) {
-    this.parts = parts
+  constructor(options: LsdBridgeOptions) {
+    this.options = options
   }
 
   /** Listens on these links while the cluster has LSD enabled. */
-  serve(links: readonly Link[], facts: Facts | null): void {
+  serve(links: readonly Link[], state: ReplicaState | null): void {
     const before = new Set(this.sockets.keys())
-    for (const link of facts?.lsd === true ? links : [])
+    for (const link of state?.lsd === true ? links : [])
       for (const group of groupsOn(link, GROUPS)) {
         const key = JSON.stringify([link, group.host])
         if (!before.delete(key)) this.listen(key, link, group)
@@ -88,7 +88,7 @@ export class Bridge {
     try {
       this.sockets.set(
         key,
-        openLocal(link, group, 1, this.parts.counts, (bytes, from) => this.take(bytes, from.address)),
+        openLocalSocket(link, group, 1, this.options.counts, (bytes, from) => this.onAnnouncement(bytes, from.address)),
       )
     } catch {
       // Retried at the next change of links or replica state. Readiness depends only on the tracker's own
@@ -98,9 +98,9 @@ export class Bridge {
 
   private open(): void {
     if (this.toReplica !== null) return
-    const socket = createSocket(this.parts.replica.host.includes(':') ? 'udp6' : 'udp4')
+    const socket = createSocket(this.options.replica.host.includes(':') ? 'udp6' : 'udp4')
     socket.on('message', (bytes, { port }) => {
-      if (port === this.parts.replica.port) this.onResponse(bytes)
+      if (port === this.options.replica.port) this.onResponse(bytes)
     })
     socket.on('error', () => {})
     this.toReplica = socket
@@ -108,12 +108,12 @@ export class Bridge {
   }
 
   private nowMs(): number {
-    this.parts.clocks.read()
-    return this.parts.clocks.monotonicMs
+    this.options.clocks.read()
+    return this.options.clocks.monotonicMs
   }
 
-  private take(bytes: Uint8Array, address: string): void {
-    const { counts } = this.parts
+  private onAnnouncement(bytes: Uint8Array, address: string): void {
+    const { counts } = this.options
     const announcement = decodeLocalAnnounce(bytes)
     counts.localHeard++
     if (announcement === null) {
@@ -123,8 +123,8 @@ export class Bridge {
     const infoHashes = announcement.infoHashes.map((hash) => Buffer.from(hash).toString('hex'))
     const peer = { address, port: announcement.port, infoHashes }
     const atMs = this.nowMs()
-    this.heard.hear(peer, atMs)
-    if (this.heard.mayTell(peer, atMs)) this.send({ peer, left: false, atMs, infoHash: '' }, 0n)
+    this.peerCache.refresh(peer, atMs)
+    if (this.peerCache.allowForward(peer, atMs)) this.send({ peer, hasLeft: false, atMs, infoHash: '' }, 0n)
     else counts.localTooMany++
   }
 
@@ -135,17 +135,17 @@ export class Bridge {
       if (atMs - request.atMs < PENDING_TIMEOUT_MS) break
       this.waiting.delete(transaction)
     }
-    for (const peer of this.heard.gone(atMs, MAX_DEPARTURES_PER_SWEEP))
-      this.send({ peer, left: true, atMs, infoHash: '' }, 0n)
+    for (const peer of this.peerCache.takeExpired(atMs, MAX_DEPARTURES_PER_SWEEP))
+      this.send({ peer, hasLeft: true, atMs, infoHash: '' }, 0n)
   }
 
   private send(request: Request, connectionId: bigint): void {
-    const { replica, counts } = this.parts
+    const { replica, counts } = this.options
     if (this.waiting.size >= MAX_PENDING) {
       counts.localTooMany++
       return
     }
-    const { peer, infoHash, left, atMs } = request
+    const { peer, infoHash, hasLeft, atMs } = request
     const transactionId = randomInt(2 ** 32)
     this.waiting.set(transactionId, request)
     const bytes = encodeRequest(
@@ -164,7 +164,7 @@ export class Bridge {
               key: KEY,
               numWant: 0,
             },
-            ...{ event: left ? EVENT_STOPPED : EVENT_NONE, port: peer.port, urlData: new Uint8Array(0) },
+            ...{ event: hasLeft ? EVENT_STOPPED : EVENT_NONE, port: peer.port, urlData: new Uint8Array(0) },
           },
     )
     const client = mappedAddress(peer.address)!
@@ -176,27 +176,27 @@ export class Bridge {
   }
 
   private onResponse(bytes: Uint8Array): void {
-    const { header, parts, waiting } = this
+    const { header, options, waiting } = this
     const head = header.read(bytes, 0, bytes.length)
     const response = decodeUdpResponse(bytes.subarray(head), 4)
     if (head === 0 || header.kind !== SPP || response.kind === 'refused') return
     const request = waiting.get(response.transactionId >>> 0)
     if (request === undefined) return
     waiting.delete(response.transactionId >>> 0)
-    const { peer, left, infoHash } = request
+    const { peer, hasLeft, infoHash } = request
     const atMs = this.nowMs()
     if (response.kind === 'connect' && infoHash === '')
       for (const each of peer.infoHashes)
-        this.send({ peer, left, atMs, infoHash: each }, response.connectionId)
-    else if (response.kind === 'announce' && infoHash !== '' && !left) {
-      parts.counts.localTaken++
-      this.heard.tookIn(peer, infoHash, atMs)
+        this.send({ peer, hasLeft, atMs, infoHash: each }, response.connectionId)
+    else if (response.kind === 'announce' && infoHash !== '' && !hasLeft) {
+      options.counts.localTaken++
+      this.peerCache.recordAccepted(peer, infoHash, atMs)
     }
   }
 }
 
 /** Derives a peer ID from the address and port, so that all sidecars use the same one. */
-function peerIdOf({ address, port }: InSwarms): Uint8Array {
+function peerIdOf({ address, port }: PeerWithSwarms): Uint8Array {
   const digest = createHash('sha256').update(`${address} ${port}`).digest()
   return Uint8Array.from([...Buffer.from(ID_HEAD), ...digest.subarray(0, 20 - ID_HEAD.length)])
 }

@@ -11,7 +11,7 @@ import {
   encodeUdpResponse,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { Front, type Sent } from './loopback-proxy.ts'
+import { LoopbackProxy, type Datagram } from './loopback-proxy.ts'
 
 const hash = new Uint8Array(20).fill(7)
 const announce = (transactionId: number, connectionId = 5n): Uint8Array =>
@@ -25,12 +25,12 @@ const connect = (transactionId: number): Uint8Array => encodeRequest({ kind: 'co
 /**
  * Creates a proxy and a fake cluster that accepts one connection ID at a time and can be made unresponsive.
  */
-function world() {
+function setUp() {
   let drawn = 100
-  const front = new Front(() => drawn++)
-  const cluster = { id: 1n, silent: false, asked: [] as string[] }
+  const proxy = new LoopbackProxy(() => drawn++)
+  const upstreamSocket = { id: 1n, silent: false, requests: [] as string[] }
   /** Delivers datagrams to the cluster, and returns the responses that reach clients. */
-  const deliver = (sent: readonly Sent[], now: number): string[] =>
+  const deliver = (sent: readonly Datagram[], now: number): string[] =>
     sent.flatMap(({ to, bytes }) => {
       if (to !== null) {
         const response = decodeUdpResponse(bytes, 4)
@@ -38,111 +38,111 @@ function world() {
       }
       const request = decodeRequest(bytes)
       assert.ok(request.kind !== 'refused')
-      cluster.asked.push(request.kind)
+      upstreamSocket.requests.push(request.kind)
       const { transactionId } = request
-      if (cluster.silent) return []
-      if (request.kind !== 'connect' && request.connectionId !== cluster.id) return []
+      if (upstreamSocket.silent) return []
+      if (request.kind !== 'connect' && request.connectionId !== upstreamSocket.id) return []
       const response: UdpResponse =
         request.kind === 'connect'
-          ? { kind: 'connect', transactionId, connectionId: cluster.id }
+          ? { kind: 'connect', transactionId, connectionId: upstreamSocket.id }
           : { kind: 'announce', transactionId, intervalSeconds: 60, seeders: 1, leechers: 2, peers: [] }
-      return deliver(front.takeAnswer(encodeUdpResponse(response, 4), now), now)
+      return deliver(proxy.handleResponse(encodeUdpResponse(response, 4), now), now)
     })
   return {
-    ...{ front, cluster },
-    ask: (client: string, request: Uint8Array, now = 0) => deliver(front.take(client, request, now), now),
+    ...{ proxy, upstreamSocket },
+    request: (client: string, request: Uint8Array, now = 0) => deliver(proxy.handleRequest(client, request, now), now),
     /** Advances time in steps of 250 ms. */
     wait: (from: number, until: number): string[] => {
-      const heard: string[] = []
+      const responses: string[] = []
       for (let now = from; now <= until; now += 250)
-        heard.push(...deliver(front.tick(now), now).map((line) => `${now} ms ${line}`))
-      return heard
+        responses.push(...deliver(proxy.tick(now), now).map((line) => `${now} ms ${line}`))
+      return responses
     },
-    asked: () => cluster.asked.splice(0).join(' '),
+    requests: () => upstreamSocket.requests.splice(0).join(' '),
   }
 }
 
 test('clients with the same transaction ID get their own responses over one upstream connection', () => {
-  const w = world()
-  assert.deepEqual(w.ask('a', connect(1)), ['a: connect 1'])
-  assert.deepEqual(w.ask('a', announce(2)), ['a: announce 2'])
+  const w = setUp()
+  assert.deepEqual(w.request('a', connect(1)), ['a: connect 1'])
+  assert.deepEqual(w.request('a', announce(2)), ['a: announce 2'])
   assert.deepEqual(
-    w.ask('b', announce(2, 99n)),
+    w.request('b', announce(2, 99n)),
     ['b: announce 2'],
     'any connection ID from a local client is accepted',
   )
-  assert.equal(w.asked(), 'connect announce announce')
-  assert.equal(w.front.size, 0)
+  assert.equal(w.requests(), 'connect announce announce')
+  assert.equal(w.proxy.size, 0)
 })
 
 test('a lost request is retransmitted for the client and answered once', () => {
-  const w = world()
-  w.cluster.silent = true
-  assert.deepEqual(w.ask('a', announce(2)), [])
+  const w = setUp()
+  w.upstreamSocket.silent = true
+  assert.deepEqual(w.request('a', announce(2)), [])
   assert.deepEqual(w.wait(0, 5000), [])
-  w.cluster.silent = false
+  w.upstreamSocket.silent = false
   assert.deepEqual(w.wait(5250, 9000), ['7000 ms a: announce 2'])
   assert.deepEqual(w.wait(9250, 30_000), [])
-  assert.deepEqual([w.front.size, w.front.silentSinceMs], [0, null])
+  assert.deepEqual([w.proxy.size, w.proxy.silentSinceMs], [0, null])
 })
 
 test('a rejected connection ID is renewed and delays the response by one second', () => {
-  const w = world()
-  w.ask('a', announce(2))
-  w.cluster.id = 2n
-  assert.deepEqual(w.ask('a', announce(3), 10_000), [])
+  const w = setUp()
+  w.request('a', announce(2))
+  w.upstreamSocket.id = 2n
+  assert.deepEqual(w.request('a', announce(3), 10_000), [])
   assert.deepEqual(w.wait(10_250, 12_000), ['11000 ms a: announce 3'])
 })
 
 test('a retransmission by the client does not create a second request', () => {
-  const w = world()
-  w.cluster.silent = true
-  w.ask('a', announce(2))
-  w.ask('a', announce(2), 100)
-  assert.equal(w.front.size, 1)
-  w.cluster.silent = false
+  const w = setUp()
+  w.upstreamSocket.silent = true
+  w.request('a', announce(2))
+  w.request('a', announce(2), 100)
+  assert.equal(w.proxy.size, 1)
+  w.upstreamSocket.silent = false
   assert.deepEqual(w.wait(250, 3000), ['1000 ms a: announce 2'])
 })
 
 test('pending requests are resent after switching to another upstream', () => {
-  const w = world()
-  w.ask('a', announce(1))
-  w.cluster.silent = true
-  w.ask('a', announce(2), 1000)
-  assert.equal(w.front.silentSinceMs, 1000)
-  Object.assign(w.cluster, { silent: false, id: 7n })
-  const sent = w.front.turnElsewhere(4000)
+  const w = setUp()
+  w.request('a', announce(1))
+  w.upstreamSocket.silent = true
+  w.request('a', announce(2), 1000)
+  assert.equal(w.proxy.silentSinceMs, 1000)
+  Object.assign(w.upstreamSocket, { silent: false, id: 7n })
+  const sent = w.proxy.resetUpstream(4000)
   assert.equal(sent.length, 1)
   const response = encodeUdpResponse(
     { kind: 'connect', transactionId: decodeTransaction(sent[0]!), connectionId: 7n },
     4,
   )
-  assert.equal(w.front.takeAnswer(response, 4000).length, 1)
+  assert.equal(w.proxy.handleResponse(response, 4000).length, 1)
 })
 
 test('pending requests are bounded and expire', () => {
-  const w = world()
-  w.cluster.silent = true
-  for (let i = 0; i < 5000; i++) w.ask(`client ${i}`, announce(i))
-  assert.deepEqual([w.front.size, w.front.tooMany], [1024, 5000 - 1024])
-  w.asked()
+  const w = setUp()
+  w.upstreamSocket.silent = true
+  for (let i = 0; i < 5000; i++) w.request(`client ${i}`, announce(i))
+  assert.deepEqual([w.proxy.size, w.proxy.droppedCount], [1024, 5000 - 1024])
+  w.requests()
   w.wait(250, 60_250)
-  assert.equal(w.front.size, 0)
-  assert.ok(w.asked().split(' ').length < 20, 'pending requests share one connect request')
+  assert.equal(w.proxy.size, 0)
+  assert.ok(w.requests().split(' ').length < 20, 'pending requests share one connect request')
 })
 
 test('malformed requests and responses are ignored', () => {
-  const w = world()
+  const w = setUp()
   const odd = announce(3)
   odd[11] = 9
   for (const bytes of [new Uint8Array(0), new Uint8Array(16), odd, new Uint8Array(3000)])
-    assert.deepEqual(w.front.take('a', bytes, 0), [])
-  w.cluster.silent = true
-  w.ask('a', announce(2))
+    assert.deepEqual(w.proxy.handleRequest('a', bytes, 0), [])
+  w.upstreamSocket.silent = true
+  w.request('a', announce(2))
   for (const bytes of [new Uint8Array(4), new Uint8Array(20), new Uint8Array(20).fill(1)])
-    assert.deepEqual(w.front.takeAnswer(bytes, 0), [])
-  assert.equal(w.front.size, 1)
+    assert.deepEqual(w.proxy.handleResponse(bytes, 0), [])
+  assert.equal(w.proxy.size, 1)
 })
 
-const decodeTransaction = ({ bytes }: Sent): number =>
+const decodeTransaction = ({ bytes }: Datagram): number =>
   new DataView(bytes.buffer, bytes.byteOffset).getUint32(12)

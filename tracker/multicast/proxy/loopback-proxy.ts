@@ -25,13 +25,13 @@ const MAX_RETRY_MS = 8000
 /**
  * How long a connection ID is used. BEP 15 allows clients one minute, and the cluster accepts at least two.
  */
-const ID_MS = 50_000
+const CONNECTION_ID_LIFETIME_MS = 50_000
 /** Maximum request size, with room for all options that clients add. */
 const MAX_REQUEST_BYTES = 2048
 /** The connection ID given to local clients. They need not prove their address, so any ID is accepted. */
 const LOCAL_ID = 0x736b_6570n
 
-export type Sent = { readonly to: string | null; readonly bytes: Uint8Array }
+export type Datagram = { readonly to: string | null; readonly bytes: Uint8Array }
 
 type PendingRequest = {
   readonly client: string
@@ -39,43 +39,43 @@ type PendingRequest = {
   readonly bytes: Uint8Array
   readonly sinceMs: number
   /** When the request was last sent, or null while it waits for a connection ID. */
-  askedMs: number | null
+  sentMs: number | null
   tries: number
 }
 
-export class Front {
+export class LoopbackProxy {
   /** Pending requests by upstream transaction ID. */
-  private readonly waiting = new Map<number, PendingRequest>()
+  private readonly pending = new Map<number, PendingRequest>()
   /** Upstream transaction IDs by client and client transaction ID, to detect retransmissions. */
   private readonly byClient = new Map<string, number>()
   private id: { readonly value: bigint; readonly atMs: number } | null = null
   private connecting: { readonly transaction: number; readonly atMs: number; readonly tries: number } | null =
     null
-  private readonly draw: () => number
+  private readonly randomTransactionId: () => number
   /** Number of requests dropped because too many were pending. */
-  tooMany = 0
+  droppedCount = 0
   /** Time since which requests have been pending without any response, or null if none is pending. */
   silentSinceMs: number | null = null
 
   /** `draw` returns unpredictable 32-bit transaction IDs. */
-  constructor(draw: () => number = () => randomInt(2 ** 32)) {
-    this.draw = draw
+  constructor(randomTransactionId: () => number = () => randomInt(2 ** 32)) {
+    this.randomTransactionId = randomTransactionId
   }
 
   get size(): number {
-    return this.waiting.size
+    return this.pending.size
   }
 
   /** Resets the connection ID after the upstream changes, and reconnects for the pending requests. */
-  turnElsewhere(nowMs: number): Sent[] {
+  resetUpstream(nowMs: number): Datagram[] {
     this.id = this.connecting = null
-    this.silentSinceMs = this.waiting.size > 0 ? nowMs : null
-    for (const one of this.waiting.values()) one.askedMs = null
-    return this.waiting.size > 0 ? this.connect(nowMs) : []
+    this.silentSinceMs = this.pending.size > 0 ? nowMs : null
+    for (const request of this.pending.values()) request.sentMs = null
+    return this.pending.size > 0 ? this.connect(nowMs) : []
   }
 
   /** Handles a client's request. `client` is any string that identifies its address and port. */
-  take(client: string, request: Uint8Array, nowMs: number): Sent[] {
+  handleRequest(client: string, request: Uint8Array, nowMs: number): Datagram[] {
     if (request.length < CONNECT_BYTES || request.length > MAX_REQUEST_BYTES) return []
     const view = viewOf(request)
     const action = view.getUint32(8)
@@ -93,31 +93,31 @@ export class Front {
       ]
     }
     if (action !== ANNOUNCE && action !== SCRAPE) return []
-    const who = `${client} ${transaction}`
-    const before = this.byClient.get(who)
-    if (before !== undefined) return this.retransmit(before, this.waiting.get(before)!, nowMs)
-    if (this.waiting.size >= MAX_PENDING) {
-      this.tooMany++
+    const key = `${client} ${transaction}`
+    const before = this.byClient.get(key)
+    if (before !== undefined) return this.retransmit(before, this.pending.get(before)!, nowMs)
+    if (this.pending.size >= MAX_PENDING) {
+      this.droppedCount++
       return []
     }
-    let upstreamId = this.draw()
-    while (this.waiting.has(upstreamId)) upstreamId = this.draw()
+    let upstreamId = this.randomTransactionId()
+    while (this.pending.has(upstreamId)) upstreamId = this.randomTransactionId()
     const one: PendingRequest = {
       client,
       transaction,
       bytes: request.slice(),
       sinceMs: nowMs,
-      askedMs: null,
+      sentMs: null,
       tries: 0,
     }
-    this.waiting.set(upstreamId, one)
-    this.byClient.set(who, upstreamId)
+    this.pending.set(upstreamId, one)
+    this.byClient.set(key, upstreamId)
     this.silentSinceMs ??= nowMs
     return this.forward(upstreamId, one, nowMs)
   }
 
   /** Handles a datagram from the cluster. */
-  takeAnswer(response: Uint8Array, nowMs: number): Sent[] {
+  handleResponse(response: Uint8Array, nowMs: number): Datagram[] {
     if (response.length < 8) return []
     const view = viewOf(response)
     const action = view.getUint32(0)
@@ -126,66 +126,66 @@ export class Front {
       if (this.connecting?.transaction !== transaction || response.length < CONNECT_BYTES) return []
       this.connecting = null
       this.id = { value: view.getBigUint64(8), atMs: nowMs }
-      return Array.from(this.waiting).flatMap(([upstreamId, one]) =>
-        one.askedMs === null ? this.forward(upstreamId, one, nowMs) : [],
+      return Array.from(this.pending).flatMap(([upstreamId, request]) =>
+        request.sentMs === null ? this.forward(upstreamId, request, nowMs) : [],
       )
     }
-    const one = this.waiting.get(transaction)
-    if (one === undefined || one.tries === 0) return []
-    if (action !== ERROR && action !== viewOf(one.bytes).getUint32(8)) return []
-    this.forget(transaction, one)
-    this.silentSinceMs = this.waiting.size > 0 ? nowMs : null
+    const request = this.pending.get(transaction)
+    if (request === undefined || request.tries === 0) return []
+    if (action !== ERROR && action !== viewOf(request.bytes).getUint32(8)) return []
+    this.remove(transaction, request)
+    this.silentSinceMs = this.pending.size > 0 ? nowMs : null
     const bytes = response.slice()
-    viewOf(bytes).setUint32(4, one.transaction)
-    return [{ to: one.client, bytes }]
+    viewOf(bytes).setUint32(4, request.transaction)
+    return [{ to: request.client, bytes }]
   }
 
   /** Retransmits and expires requests. Call it several times per second while `size` is not 0. */
-  tick(nowMs: number): Sent[] {
-    const sent: Sent[] = []
-    if (this.connecting !== null && nowMs - this.connecting.atMs >= pauseAfter(this.connecting.tries))
+  tick(nowMs: number): Datagram[] {
+    const sent: Datagram[] = []
+    if (this.connecting !== null && nowMs - this.connecting.atMs >= retryDelayMs(this.connecting.tries))
       sent.push(...this.connect(nowMs))
-    for (const [upstreamId, one] of this.waiting)
-      if (nowMs - one.sinceMs > PENDING_TIMEOUT_MS) this.forget(upstreamId, one)
-      else if (one.askedMs !== null && nowMs - one.askedMs >= pauseAfter(one.tries))
-        sent.push(...this.retransmit(upstreamId, one, nowMs))
-    if (this.waiting.size === 0) this.connecting = this.silentSinceMs = null
+    for (const [upstreamId, request] of this.pending)
+      if (nowMs - request.sinceMs > PENDING_TIMEOUT_MS) this.remove(upstreamId, request)
+      else if (request.sentMs !== null && nowMs - request.sentMs >= retryDelayMs(request.tries))
+        sent.push(...this.retransmit(upstreamId, request, nowMs))
+    if (this.pending.size === 0) this.connecting = this.silentSinceMs = null
     return sent
   }
 
-  private forget(upstreamId: number, one: PendingRequest): void {
-    this.waiting.delete(upstreamId)
-    this.byClient.delete(`${one.client} ${one.transaction}`)
+  private remove(upstreamId: number, request: PendingRequest): void {
+    this.pending.delete(upstreamId)
+    this.byClient.delete(`${request.client} ${request.transaction}`)
   }
 
   /** Retransmits a request. The timeout may be due to an expired connection ID, so that is renewed first. */
-  private retransmit(upstreamId: number, one: PendingRequest, nowMs: number): Sent[] {
-    if (one.askedMs === null) return []
-    if (this.id !== null && this.id.atMs <= one.askedMs) this.id = null
-    return this.forward(upstreamId, one, nowMs)
+  private retransmit(upstreamId: number, request: PendingRequest, nowMs: number): Datagram[] {
+    if (request.sentMs === null) return []
+    if (this.id !== null && this.id.atMs <= request.sentMs) this.id = null
+    return this.forward(upstreamId, request, nowMs)
   }
 
-  private forward(upstreamId: number, one: PendingRequest, nowMs: number): Sent[] {
-    if (this.id === null || nowMs - this.id.atMs > ID_MS) {
-      one.askedMs = null
+  private forward(upstreamId: number, request: PendingRequest, nowMs: number): Datagram[] {
+    if (this.id === null || nowMs - this.id.atMs > CONNECTION_ID_LIFETIME_MS) {
+      request.sentMs = null
       return this.connecting === null ? this.connect(nowMs) : []
     }
-    one.askedMs = nowMs
-    one.tries++
-    const bytes = one.bytes.slice()
+    request.sentMs = nowMs
+    request.tries++
+    const bytes = request.bytes.slice()
     const view = viewOf(bytes)
     view.setBigUint64(0, this.id.value)
     view.setUint32(12, upstreamId)
     return [{ to: null, bytes }]
   }
 
-  private connect(nowMs: number): Sent[] {
-    const transaction = this.connecting?.transaction ?? this.draw()
+  private connect(nowMs: number): Datagram[] {
+    const transaction = this.connecting?.transaction ?? this.randomTransactionId()
     this.connecting = { transaction, atMs: nowMs, tries: (this.connecting?.tries ?? 0) + 1 }
     return [{ to: null, bytes: encodeRequest({ kind: 'connect', transactionId: transaction }) }]
   }
 }
 
-const pauseAfter = (tries: number): number => Math.min(INITIAL_RETRY_MS * 2 ** (tries - 1), MAX_RETRY_MS)
+const retryDelayMs = (tries: number): number => Math.min(INITIAL_RETRY_MS * 2 ** (tries - 1), MAX_RETRY_MS)
 
 const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)

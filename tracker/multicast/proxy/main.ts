@@ -11,66 +11,66 @@ import { openQuerySocket } from '../common/discovery-client.ts'
 import { groupsOn, type Link, watchLinks } from '../common/links.ts'
 import { discoverTrackers } from '../discovery/discover.ts'
 import type { MulticastConfig } from '../common/options.ts'
-import { Front, type Sent } from './loopback-proxy.ts'
+import { LoopbackProxy, type Datagram } from './loopback-proxy.ts'
 
 const TICK_MS = 250
 /** Fall back after this long without a response. An election takes less time. */
-const SILENT_MS = 4000
+const SILENCE_TIMEOUT_MS = 4000
 /** Timeout of a discovery attempt, and the minimum interval between attempts. */
 const DISCOVERY_TIMEOUT_MS = 5000
 const DISCOVERY_INTERVAL_MS = 30_000
 
-type Parts = Pick<MulticastConfig, 'interfaces' | 'group' | 'group6' | 'listen'>
+type ProxyConfig = Pick<MulticastConfig, 'interfaces' | 'group' | 'group6' | 'listen'>
 
 /** One listen address for local clients. */
 class LocalTracker {
   readonly at: Endpoint
-  private readonly parts: Parts
+  private readonly options: ProxyConfig
   private readonly log: Logger
-  private readonly front = new Front()
-  private readonly clients: Socket
+  private readonly proxy = new LoopbackProxy()
+  private readonly clientSocket: Socket
   private links: readonly Link[] = []
   private group: Endpoint | null = null
   /** The unicast tracker used instead of the group, or null if the group is used. */
   private unicastTarget: Endpoint | null = null
-  private cluster: Socket | null = null
+  private upstreamSocket: Socket | null = null
   private timer: NodeJS.Timeout | undefined
   private lastDiscoveryMs = Number.NEGATIVE_INFINITY
   private stopped = false
 
-  constructor(at: Endpoint, parts: Parts, log: Logger) {
+  constructor(at: Endpoint, options: ProxyConfig, log: Logger) {
     this.at = at
-    this.parts = parts
+    this.options = options
     this.log = log
-    this.clients = createSocket(at.host.includes(':') ? 'udp6' : 'udp4')
+    this.clientSocket = createSocket(at.host.includes(':') ? 'udp6' : 'udp4')
   }
 
   /** Binds the client socket. Rejects if the port is in use. */
   async open(): Promise<void> {
-    this.clients.on('message', (bytes, { address, port }) => {
-      this.send(this.front.take(endpointText({ host: address, port }), bytes, performance.now()))
+    this.clientSocket.on('message', (bytes, { address, port }) => {
+      this.send(this.proxy.handleRequest(endpointText({ host: address, port }), bytes, performance.now()))
     })
-    this.clients.bind(this.at.port, this.at.host)
-    await once(this.clients, 'listening')
+    this.clientSocket.bind(this.at.port, this.at.host)
+    await once(this.clientSocket, 'listening')
     // Later errors affect single datagrams, for example to a client that has exited.
-    this.clients.on('error', () => {})
+    this.clientSocket.on('error', () => {})
   }
 
   /** Reopens the upstream socket on the first link that has the listen address's IP family. */
-  async use(links: readonly Link[]): Promise<void> {
+  async useLinks(links: readonly Link[]): Promise<void> {
     this.links = links
     const v6 = this.at.host.includes(':')
     const routes = links.flatMap((link) =>
-      groupsOn(link, this.parts).flatMap((group) =>
+      groupsOn(link, this.options).flatMap((group) =>
         group.host.includes(':') === v6 ? [{ link, group }] : [],
       ),
     )
-    this.cluster?.close()
-    this.cluster = this.group = this.unicastTarget = null
+    this.upstreamSocket?.close()
+    this.upstreamSocket = this.group = this.unicastTarget = null
     const route = routes[0]
     if (route === undefined) return
     const opened = await openQuerySocket(route.link, route.group, (bytes) => {
-      this.send(this.front.takeAnswer(bytes, performance.now()))
+      this.send(this.proxy.handleResponse(bytes, performance.now()))
     }).catch(() => null)
     if (opened === null) return
     // The links changed or the tracker stopped while the socket was opening.
@@ -78,38 +78,38 @@ class LocalTracker {
       opened.socket.close()
       return
     }
-    this.cluster = opened.socket
+    this.upstreamSocket = opened.socket
     this.group = opened.group
-    this.send(this.front.turnElsewhere(performance.now()))
+    this.send(this.proxy.resetUpstream(performance.now()))
   }
 
-  private send(sent: readonly Sent[]): void {
+  private send(sent: readonly Datagram[]): void {
     const upstream = this.unicastTarget ?? this.group
     for (const { to, bytes } of sent) {
       const client = to === null ? null : endpointOf(to)
-      if (client !== null) this.clients.send(bytes, client.port, client.host, () => {})
-      else if (upstream !== null) this.cluster?.send(bytes, upstream.port, upstream.host, () => {})
+      if (client !== null) this.clientSocket.send(bytes, client.port, client.host, () => {})
+      else if (upstream !== null) this.upstreamSocket?.send(bytes, upstream.port, upstream.host, () => {})
     }
-    if (this.front.size > 0) this.timer ??= setInterval(() => this.tick(), TICK_MS)
+    if (this.proxy.size > 0) this.timer ??= setInterval(() => this.tick(), TICK_MS)
   }
 
   private tick(): void {
     const now = performance.now()
-    this.send(this.front.tick(now))
-    if (this.front.size === 0) {
+    this.send(this.proxy.tick(now))
+    if (this.proxy.size === 0) {
       clearInterval(this.timer)
       this.timer = undefined
       return
     }
-    const { silentSinceMs } = this.front
-    if (silentSinceMs === null || now - silentSinceMs < SILENT_MS) return
+    const { silentSinceMs } = this.proxy
+    if (silentSinceMs === null || now - silentSinceMs < SILENCE_TIMEOUT_MS) return
     if (this.unicastTarget !== null) this.switchTo(null)
     else if (now - this.lastDiscoveryMs > DISCOVERY_INTERVAL_MS) void this.discover(now)
   }
 
   private async discover(now: number): Promise<void> {
     this.lastDiscoveryMs = now
-    const found = await discoverTrackers(this.links, this.parts, DISCOVERY_TIMEOUT_MS).catch(() => [])
+    const found = await discoverTrackers(this.links, this.options, DISCOVERY_TIMEOUT_MS).catch(() => [])
     const v6 = this.at.host.includes(':')
     const endpoints = found
       .flatMap(({ announceList }) => announceList.flat())
@@ -117,7 +117,7 @@ class LocalTracker {
       .flatMap((url) => endpointOf(new URL(url).host) ?? [])
       .filter(({ host }) => host.includes(':') === v6)
     // The group may have responded in the meantime.
-    if (!this.stopped && endpoints[0] !== undefined && this.front.silentSinceMs !== null)
+    if (!this.stopped && endpoints[0] !== undefined && this.proxy.silentSinceMs !== null)
       this.switchTo(endpoints[0])
   }
 
@@ -127,37 +127,37 @@ class LocalTracker {
       { asks: unicastTarget === null ? 'multicast group' : endpointText(unicastTarget) },
       'no response from the upstream; switching to another one',
     )
-    this.send(this.front.turnElsewhere(performance.now()))
+    this.send(this.proxy.resetUpstream(performance.now()))
   }
 
   stop(): void {
     this.stopped = true
     clearInterval(this.timer)
-    this.clients.close()
-    this.cluster?.close()
+    this.clientSocket.close()
+    this.upstreamSocket?.close()
   }
 }
 
-export class Listening {
+export class ProxyServer {
   private readonly trackers: readonly LocalTracker[]
-  private readonly parts: Parts
+  private readonly options: ProxyConfig
   private readonly log: Logger
   private stopWatching = (): void => {}
 
-  constructor(parts: Parts, log: Logger) {
-    this.parts = parts
+  constructor(options: ProxyConfig, log: Logger) {
+    this.options = options
     this.log = log
-    this.trackers = parts.listen.map((text) => new LocalTracker(endpointOf(text)!, parts, log))
+    this.trackers = options.listen.map((text) => new LocalTracker(endpointOf(text)!, options, log))
   }
 
   /** Starts all listeners. Rejects if a port is in use. */
   async open(): Promise<void> {
     await Promise.all(this.trackers.map((tracker) => tracker.open()))
-    this.stopWatching = watchLinks(this.parts.interfaces, (links) => {
+    this.stopWatching = watchLinks(this.options.interfaces, (links) => {
       const interfaces = links.map(({ name }) => name)
       if (links.length === 0) this.log.warn('no network interface is up; select one with --interface')
       else this.log.info({ interfaces }, "forwarding local clients' requests to the multicast group")
-      for (const tracker of this.trackers) void tracker.use(links)
+      for (const tracker of this.trackers) void tracker.useLinks(links)
     })
     for (const { at } of this.trackers)
       this.log.info(`announce URL for local clients: udp://${endpointText(at)}/announce`)

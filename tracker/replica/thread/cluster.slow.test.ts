@@ -112,10 +112,10 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
       }
     assert.match(await first.handle.drain(false), /drain was canceled/)
 
-    const { totalBytes, pieces } = await next.handle.backup()
+    const { totalBytes, chunks } = await next.handle.backup()
     let bytes = 0
     const counted = async function* () {
-      for await (const piece of pieces) {
+      for await (const piece of chunks) {
         bytes += piece.length
         yield piece
       }

@@ -39,7 +39,7 @@ export type OpenOptions = ReplicaOptions & {
   /** Source of updates to the addresses in the peers file. */
   readonly seedAddresses?: { subscribe(take: (addresses: readonly string[]) => void): void } | null
   /** Source of replica certificate updates. */
-  readonly certificates?: { follow(take: (pem: Pem) => void): void } | null
+  readonly certificates?: { subscribe(take: (pem: Pem) => void): void } | null
   /** Aborts a startup that is still waiting for other replicas. */
   readonly signal?: AbortSignal
 }
@@ -78,7 +78,7 @@ export interface ReplicaHandle {
    */
   drain(on: boolean): Promise<string>
   /** Takes a snapshot and streams it in chunks as a backup file, with the secret keys removed. */
-  backup(): Promise<{ readonly totalBytes: number; readonly pieces: AsyncGenerator<Uint8Array> }>
+  backup(): Promise<{ readonly totalBytes: number; readonly chunks: AsyncGenerator<Uint8Array> }>
   /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
   removed(): string
   /** Returns the reason why another member rejects this incarnation, or '' if none does. */
@@ -204,7 +204,7 @@ export const openReplica = ({
   signal?.addEventListener('abort', stopEarly)
   keys?.subscribe((now) => worker.postMessage({ kind: 'keys', number: 0, keys: now }))
   seedAddresses?.subscribe((now) => worker.postMessage({ kind: 'seedAddresses', number: 0, seedAddresses: now }))
-  certificates?.follow((now) => worker.postMessage({ kind: 'certificates', number: 0, pem: now }))
+  certificates?.subscribe((now) => worker.postMessage({ kind: 'certificates', number: 0, pem: now }))
   worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
   worker.on('exit', (code) => {
     if (code !== OK || !stopping)
@@ -229,7 +229,7 @@ type SendCommand = <K extends keyof ReplicaResponses>(
 async function streamBackup(send: SendCommand): ReturnType<ReplicaHandle['backup']> {
   const { id, totalBytes } = await send({ kind: 'backup' })
   const piece = () => send({ kind: 'backupChunk', id })
-  return { totalBytes, pieces: chunksOf(piece, () => void send({ kind: 'endBackup', id }).catch(() => {})) }
+  return { totalBytes, chunks: chunksOf(piece, () => void send({ kind: 'endBackup', id }).catch(() => {})) }
 }
 
 /** Yields backup chunks on demand, without read-ahead. A slow reader delays only its own backup. */

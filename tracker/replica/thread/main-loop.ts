@@ -191,7 +191,7 @@ class MainLoop {
     const native = await import('../../native/release-memory.ts').catch(() => null)
     const zeros = outgrownIndex(store)
     this.releasedBytes = zeros.byteLength
-    native?.giveBackZeros(zeros)
+    native?.releaseZeroPages(zeros)
   }
 
   private flush(): void {

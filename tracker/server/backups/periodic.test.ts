@@ -28,20 +28,20 @@ function setUp(t: TestContext, backupDir: string, backupKeep = 2) {
       const text = `save ${count}`
       return {
         totalBytes: text.length,
-        pieces: (async function* () {
+        chunks: (async function* () {
           yield Buffer.from(text)
         })(),
       }
     },
   }
-  const saves: PeriodicBackups = startPeriodicBackups(
+  const backups: PeriodicBackups = startPeriodicBackups(
     { name: 'r0', backupDir, backupIntervalMs: 1, backupKeep, backupMaxAgeMs: Number.POSITIVE_INFINITY },
     replica,
     () => true,
     log,
   )
-  t.after(saves.stop)
-  return { saves, saved: (n: number) => new Promise<void>((resolve) => waiting.set(n, resolve)) }
+  t.after(backups.stop)
+  return { backups, saved: (n: number) => new Promise<void>((resolve) => waiting.set(n, resolve)) }
 }
 
 test("file names sort by time; retention keeps this replica's newest backups and the one just written", () => {
@@ -72,22 +72,22 @@ test("file names sort by time; retention keeps this replica's newest backups and
 test('reports and retries a missing directory, writes complete files and ignores other files', async (t) => {
   const parent = folder(t)
   const path = join(parent, 'saves')
-  const { saves, saved } = setUp(t, path)
+  const { backups, saved } = setUp(t, path)
   await saved(2)
-  assert.match(saves.fault(), /^backup to .*saves failed: the directory does not exist$/)
-  assert.deepEqual([saves.figures()?.ageSeconds, saves.figures()!.failures > 0], [null, true])
+  assert.match(backups.error(), /^backup to .*saves failed: the directory does not exist$/)
+  assert.deepEqual([backups.stats()?.ageSeconds, backups.stats()!.failures > 0], [null, true])
   mkdirSync(path)
   writeFileSync(join(path, 'other'), '')
   const old = join(path, backupFileName('r0', 0))
   writeFileSync(old, 'old')
   utimesSync(old, 0, 0)
-  while (saves.fault() !== '') await new Promise(setImmediate)
-  await saves.stop()
+  while (backups.error() !== '') await new Promise(setImmediate)
+  await backups.stop()
   const files = readdirSync(path).sort()
   assert.ok(files.includes('other') && files.length >= 2 && files.length <= 3, files.join())
   assert.ok(!files.some((file) => file.endsWith('.part')))
   assert.match(readFileSync(join(path, files.at(-2)!), 'utf8'), /^save \d+$/)
-  assert.deepEqual([saves.figures()!.bytes! >= 6, saves.figures()!.ageSeconds! < 60], [true, true])
+  assert.deepEqual([backups.stats()!.bytes! >= 6, backups.stats()!.ageSeconds! < 60], [true, true])
 })
 
 test('takes no backups if no directory is configured', () => {
@@ -98,11 +98,11 @@ test('takes no backups if no directory is configured', () => {
     backupKeep: 1,
     backupMaxAgeMs: Number.POSITIVE_INFINITY,
   }
-  const saves = startPeriodicBackups(
+  const backups = startPeriodicBackups(
     options,
     { backup: () => Promise.reject(new Error('no')) },
     () => true,
     log,
   )
-  assert.deepEqual([saves.figures(), saves.fault()], [null, ''])
+  assert.deepEqual([backups.stats(), backups.error()], [null, ''])
 })

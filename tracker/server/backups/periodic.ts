@@ -27,9 +27,9 @@ export type BackupStats = {
 
 export type PeriodicBackups = {
   /** Returns backup statistics, or null if backups are disabled. */
-  figures(): BackupStats | null
+  stats(): BackupStats | null
   /** Returns a description of the last failure, or '' if the last backup succeeded. */
-  fault(): string
+  error(): string
   stop(): Promise<void>
 }
 
@@ -49,7 +49,7 @@ export function startPeriodicBackups(
   isServing: () => boolean,
   log: Pick<Logger, 'info' | 'warn'>,
 ): PeriodicBackups {
-  if (backupDir === null) return { figures: () => null, fault: () => '', stop: async () => {} }
+  if (backupDir === null) return { stats: () => null, error: () => '', stop: async () => {} }
   const stopped = Promise.withResolvers<void>()
   let running = true
   let last: BackupInfo | null = null
@@ -57,17 +57,17 @@ export function startPeriodicBackups(
   let failures = 0
 
   /** Passes chunks through and throws once stopped, so that shutdown does not wait for a large file. */
-  async function* whileRunning(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-    for await (const piece of pieces) {
+  async function* whileRunning(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    for await (const chunk of chunks) {
       if (!running) throw new Error('the replica is stopping')
-      yield piece
+      yield chunk
     }
   }
-  const save = async (): Promise<number> => {
+  const backUp = async (): Promise<number> => {
     if (!isServing()) return RETRY_NOT_SERVING_MS
-    const { pieces } = await replica.backup()
+    const { chunks } = await replica.backup()
     const file = backupFileName(name, Date.now())
-    const bytes = await writeBackup(join(backupDir, file), whileRunning(pieces))
+    const bytes = await writeBackup(join(backupDir, file), whileRunning(chunks))
     last = { atMs: Date.now(), bytes }
     const oldest = Number.isFinite(backupMaxAgeMs) ? backupFileName(name, last.atMs - backupMaxAgeMs) : ''
     for (const old of expiredBackups(await readdir(backupDir), name, file, backupKeep, oldest))
@@ -82,10 +82,10 @@ export function startPeriodicBackups(
     while (running) {
       await Promise.race([pause(waitMs), stopped.promise])
       if (!running) return
-      waitMs = await save().catch((error: unknown) => {
-        const why = `backup to ${backupDir} failed: ${describeDirError(error)}`
-        if (why !== fault) log.warn(why)
-        fault = why
+      waitMs = await backUp().catch((error: unknown) => {
+        const message = `backup to ${backupDir} failed: ${describeDirError(error)}`
+        if (message !== fault) log.warn(message)
+        fault = message
         failures++
         return Math.min(backupIntervalMs, RETRY_AFTER_FAILURE_MS)
       })
@@ -93,12 +93,12 @@ export function startPeriodicBackups(
   }
   const ended = run()
   return {
-    figures: () => ({
+    stats: () => ({
       ageSeconds: last === null ? null : Math.max(0, (Date.now() - last.atMs) / 1000),
       bytes: last?.bytes ?? null,
       failures,
     }),
-    fault: () =>
+    error: () =>
       fault === '' || last === null
         ? fault
         : `${fault}; the latest backup is ${showMilliseconds(roundMinutes(Date.now() - last.atMs))} old`,
@@ -124,7 +124,7 @@ const PARTIAL_SUFFIX = '.part'
 export const backupFileName = (name: string, atMs: number): string =>
   `${new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')}-${name}${EXTENSION}`
 
-const isOf = (file: string, name: string): boolean =>
+const isBackupOf = (file: string, name: string): boolean =>
   /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${EXTENSION}`
 
 /**
@@ -139,9 +139,9 @@ export const expiredBackups = (
   oldest = '',
 ): readonly string[] => {
   // Always keep the new file, even if the clock went backwards.
-  const own = files.filter((file) => isOf(file, name) && file !== written).sort()
+  const own = files.filter((file) => isBackupOf(file, name) && file !== written).sort()
   const parts = files.filter(
-    (file) => file.endsWith(PARTIAL_SUFFIX) && isOf(file.slice(0, -PARTIAL_SUFFIX.length), name),
+    (file) => file.endsWith(PARTIAL_SUFFIX) && isBackupOf(file.slice(0, -PARTIAL_SUFFIX.length), name),
   )
   return [...own.filter((file, i) => i <= own.length - keep || file < oldest), ...parts]
 }
@@ -149,7 +149,7 @@ export const expiredBackups = (
 async function newestOf(folder: string, name: string): Promise<BackupInfo | null> {
   const files = await readdir(folder).catch(() => [])
   const newest = files
-    .filter((file) => isOf(file, name))
+    .filter((file) => isBackupOf(file, name))
     .sort()
     .at(-1)
   if (newest === undefined) return null

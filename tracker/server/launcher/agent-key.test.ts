@@ -5,12 +5,12 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { world } from '../../admin/control/world.case.ts'
+import { startFixture } from '../../admin/control/world.case.ts'
 import { controlToken, openNetworkKey } from '../../admin/keys/network-key.ts'
 import { agentKeyFile } from './agent-key.ts'
 
 test('the agents of two replicas get distinct keys and reuse them', async (t) => {
-  const { root, port, tokens } = await world(t)
+  const { root, port, tokens } = await startFixture(t)
   const folder = mkdtempSync(join(tmpdir(), 'skep-agent-key-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const { keys, path } = await openNetworkKey(folder, null)

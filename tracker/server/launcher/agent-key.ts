@@ -22,23 +22,23 @@ export type AgentCredentialOptions = {
 }
 
 /** File name and API operations for one kind of credential. */
-type Kind = {
+type CredentialKind = {
   readonly file: string
-  readonly known: (client: ClusterClient) => Promise<readonly { readonly name: string }[]>
+  readonly list: (client: ClusterClient) => Promise<readonly { readonly name: string }[]>
   readonly revoke: (client: ClusterClient, name: string) => Promise<unknown>
   readonly add: (client: ClusterClient, name: string) => Promise<{ readonly text: string }>
 }
 
-const KEY: Kind = {
+const KEY: CredentialKind = {
   file: 'agent-client-key',
-  known: allKeys,
+  list: allKeys,
   revoke: (client, name) => client.revokeKey({ name }),
   add: (client, name) => client.addKey({ name }),
 }
 /** An admin token is appropriate, because the user already has the network key in the same directory. */
-const TOKEN: Kind = {
+const TOKEN: CredentialKind = {
   file: 'agent-cluster-token',
-  known: async (client) => (await client.listTokens({})).tokens,
+  list: async (client) => (await client.listTokens({})).tokens,
   revoke: (client, name) => client.revokeToken({ name }),
   add: (client, name) => client.addToken({ name, role: TokenRole.ADMIN }),
 }
@@ -57,9 +57,9 @@ export const agentKeyFile = (
   options: AgentCredentialOptions,
   report: (text: string) => void,
 ): Promise<string | null> =>
-  fileOf(KEY, options, (why) => {
+  ensureCredentialFile(KEY, options, (reason) => {
     if (options.passkeys !== 'off')
-      report(`this tracker uses passkeys, but creating a client key for the agent failed: ${why}`)
+      report(`this tracker uses passkeys, but creating a client key for the agent failed: ${reason}`)
   })
 
 /** Returns the path of the token file, creating the token if needed. Reports a failure and returns null. */
@@ -67,21 +67,21 @@ export const agentTokenFile = (
   options: AgentCredentialOptions,
   report: (text: string) => void,
 ): Promise<string | null> =>
-  fileOf(TOKEN, options, (why) => report(`the agent's web UI cannot show the cluster, because creating its token failed: ${why}`))
+  ensureCredentialFile(TOKEN, options, (reason) => report(`the agent's web UI cannot show the cluster, because creating its token failed: ${reason}`))
 
-async function fileOf(
-  kind: Kind,
+async function ensureCredentialFile(
+  kind: CredentialKind,
   options: AgentCredentialOptions,
-  failed: (why: string) => void,
+  failed: (reason: string) => void,
 ): Promise<string | null> {
   const path = join(options.dataDir, kind.file)
   const own = nameOf(options)
   try {
     const tokens = (await readNetworkKeys(options.networkKeyFile)).keys.map(controlToken)
     const client = clusterClient(`http://127.0.0.1:${options.control}`, tokens)
-    const isKnown = (await kind.known(client)).some(({ name }) => name === own)
-    if (isKnown && existsSync(path)) return path
-    if (isKnown) await kind.revoke(client, own)
+    const exists = (await kind.list(client)).some(({ name }) => name === own)
+    if (exists && existsSync(path)) return path
+    if (exists) await kind.revoke(client, own)
     const { text } = await kind.add(client, own)
     rmSync(path, { force: true })
     writeFileSync(path, `${text}\n`, { mode: 0o600 })

@@ -15,11 +15,11 @@ import { OPTIONS } from '../../config/options.ts'
 import type { Configured } from '../../config/table.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { type AgentCredentialOptions, agentKeyFile, agentTokenFile } from './agent-key.ts'
-import { refusedText } from './banner.ts'
+import { addressRejectionNote } from './banner.ts'
 
 const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 /** Time that the agent gets to send its `stopped` announces before it is killed. */
-const STOP_MS = 15_000
+const STOP_TIMEOUT_MS = 15_000
 /** The delay before a restart doubles with each crash. An agent that ran for the max delay resets it. */
 const MIN_RESTART_MS = 1000
 const MAX_RESTART_MS = 60_000
@@ -127,7 +127,7 @@ export class LocalAgent {
   private start(args: readonly string[], variables: NodeJS.ProcessEnv, dataDir: string): void {
     const startedMs = performance.now()
     // Spawn with the user's umask, so that downloads get the usual permissions.
-    const ours = process.umask(usersUmask)
+    const previousUmask = process.umask(usersUmask)
     this.process = spawn(process.execPath, [...process.execArgv, SKEP, ...args], {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
       env: { ...process.env, ...variables },
@@ -136,11 +136,11 @@ export class LocalAgent {
       detached: process.platform !== 'win32',
       windowsHide: true,
     })
-    process.umask(ours)
+    process.umask(previousUmask)
     // The streams are missing if the process could not be spawned for lack of file descriptors.
     for (const stream of [this.process.stdout, this.process.stderr])
       if (stream) createInterface({ input: stream }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
-    this.process.once('message', (ready) => STANDARD_OUTPUT.write(agentWelcome(ready as AgentReady, dataDir)))
+    this.process.once('message', (ready) => STANDARD_OUTPUT.write(agentBanner(ready as AgentReady, dataDir)))
     const exit = new Promise<{ code: number | null; cause: string }>((resolve) => {
       this.process.on('error', ({ message }) => resolve({ code: null, cause: message }))
       this.process.once('close', (code, signal) =>
@@ -165,7 +165,7 @@ export class LocalAgent {
     this.stopping = true
     clearTimeout(this.restartTimer)
     this.process.kill('SIGTERM')
-    const killTimer = setTimeout(() => this.process.kill('SIGKILL'), STOP_MS)
+    const killTimer = setTimeout(() => this.process.kill('SIGKILL'), STOP_TIMEOUT_MS)
     await this.ended
     clearTimeout(killTimer)
   }
@@ -190,17 +190,17 @@ const trackerVariables = (
 const ownKey = ({ SKEP_AGENT_CLIENT_KEY_FILE: path }: NodeJS.ProcessEnv): NodeJS.ProcessEnv =>
   path === undefined ? {} : { SKEP_AGENT_CLIENT_KEY_FILE: path }
 
-function agentWelcome({ control, listenPort, downloadDir, invitation }: AgentReady, dataDir: string): string {
+function agentBanner({ control, listenPort, downloadDir, invitation }: AgentReady, dataDir: string): string {
   const where = dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', agentFolder(dataDir)]
-  const words = (what: string): string => `${skepCommand()} ${shellWords(['agent', what, ...where])}`
-  const page = process.stdout.isTTY ? invitation : `  Web UI       ${words('pair')}   (prints its address)`
+  const agentCommand = (subcommand: string): string => `${skepCommand()} ${shellWords(['agent', subcommand, ...where])}`
+  const webUiText = process.stdout.isTTY ? invitation : `  Web UI       ${agentCommand('pair')}   (prints its address)`
   return `
   The built-in BitTorrent client (agent) is running: control port ${control}, peer port ${listenPort}.
 
-  Download     ${words('add')} MAGNET|FILE|URL   (files go to ${downloadDir})
-  Seed         ${words('publish')} PATH   (a file or directory in the download directory)
-  Progress     ${words('list')} --watch
-${page}
+  Download     ${agentCommand('add')} MAGNET|FILE|URL   (files go to ${downloadDir})
+  Seed         ${agentCommand('publish')} PATH   (a file or directory in the download directory)
+  Progress     ${agentCommand('list')} --watch
+${webUiText}
 
 `
 }
@@ -215,7 +215,7 @@ export function announceUrls(
   allowPrivate: Settings['allowPrivate'],
 ): string[] {
   const all = addressesOf(host)
-  const [nearest, other] = all.filter((address) => refusedText(address, allowPrivate) === '')
+  const [nearest, other] = all.filter((address) => addressRejectionNote(address, allowPrivate) === '')
   return [other, nearest ?? all[0]]
     .filter((address) => address !== undefined)
     .map((address) => `udp://${address}:${udpPort}/announce`)

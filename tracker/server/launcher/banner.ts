@@ -16,10 +16,10 @@ import {
   PUBLIC,
 } from '../../swarm/table/address.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
-import type { Running } from '../startup/replica.ts'
+import type { RunningReplica } from '../startup/replica.ts'
 
 /** Returns the banner for a single replica. */
-export function welcome(running: Running, id: number, config: TrackerConfig): string {
+export function singleReplicaBanner(running: RunningReplica, id: number, config: TrackerConfig): string {
   const { ports, hosts, networkKey, settings } = running
   const names = hosts.flatMap(addressesOf)
   const ctl = ctlCommandLine('status', ports.control, config)
@@ -37,7 +37,7 @@ ${urls.join('\n')}
 
   Statistics   http${s}://${names[0]}:${ports.http}/stats   (also /, /metrics, /readyz)
   Control API  ${config.controlHost} port ${ports.control}: ${ctl}
-  Data         ${config.dataDir}${networkKey.made ? `  (new network key: ${networkKey.path})` : ''}
+  Data         ${config.dataDir}${networkKey.created ? `  (new network key: ${networkKey.path})` : ''}
 ${sidecarLine(ports, config)}
   Press Ctrl-C to stop. The data is kept for the next start.
 
@@ -45,7 +45,7 @@ ${sidecarLine(ports, config)}
 }
 
 /** Returns the line with the sidecar command, or '' if no sidecar can run here. */
-function sidecarLine({ control, proxiedUdp }: Running['ports'], config: TrackerConfig): string {
+function sidecarLine({ control, proxiedUdp }: RunningReplica['ports'], config: TrackerConfig): string {
   if (process.platform !== 'linux' || proxiedUdp === 0) return ''
   return `  Multicast    ${sidecarCommand(proxiedUdp, control, config)}   (optional: lets clients on the local network discover the tracker)\n`
 }
@@ -64,7 +64,7 @@ function sidecarCommand(
   config: TrackerConfig,
   keyFile?: string,
 ): string {
-  const words = [
+  const args = [
     'multicast',
     ...(proxiedUdp === OPTIONS.proxiedUdpPort.default ? [] : ['--replica', `127.0.0.1:${proxiedUdp}`]),
     ...(control === OPTIONS.controlPort.default + portOffset(proxiedUdp)
@@ -72,7 +72,7 @@ function sidecarCommand(
       : ['--control', `127.0.0.1:${control}`]),
     ...keyFlags(config, keyFile),
   ]
-  return `${skepCommand()} ${shellWords(words)}`
+  return `${skepCommand()} ${shellWords(args)}`
 }
 
 /** Returns the message printed before startup, since the first start in a directory takes a moment. */
@@ -82,14 +82,14 @@ export const startingMessage = (config: TrackerConfig): string =>
     : `skep: starting ${config.name} as a new single-replica tracker in ${config.dataDir}${config.restoreFrom === null ? '' : `, restored from ${config.restoreFrom}`}\n`
 
 const urlLine = (kind: string, host: string, port: number, allowPrivate: Settings['allowPrivate']): string =>
-  `    ${kind}://${host}:${port}/announce${refusedText(host, allowPrivate)}`
+  `    ${kind}://${host}:${port}/announce${addressRejectionNote(host, allowPrivate)}`
 
 /** WebTorrent peers have no IP address that could be rejected, so this line is never marked. */
 const webLine = (s: string, host: string, port: number): string =>
   `    ws${s}://${host}:${port}/announce   (browsers: WebTorrent)`
 
 /** Returns a warning if announces from this address would be rejected, or '' otherwise. */
-export function refusedText(host: string, allowPrivate: Settings['allowPrivate']): string {
+export function addressRejectionNote(host: string, allowPrivate: Settings['allowPrivate']): string {
   const address = parseAddress(host.replace(/^\[|\]$/g, ''))
   if (address === null) return ''
   const [a = 0, b = 0, c = 0, d = 0] = address.words
@@ -114,14 +114,14 @@ export type ClusterRow = {
   readonly allowPrivate: Settings['allowPrivate']
 }
 
-const HEAD = ['replica', 'ID', 'process', 'UDP', 'HTTP', 'control', 'replicas', 'data']
+const HEADER = ['replica', 'ID', 'process', 'UDP', 'HTTP', 'control', 'replicas', 'data']
 
 /** Returns the banner for a cluster. */
-export function clusterWelcome(rows: readonly ClusterRow[], config: TrackerConfig, keyFile: string): string {
+export function clusterBanner(rows: readonly ClusterRow[], config: TrackerConfig, keyFile: string): string {
   const cells = rows.map((r) =>
     [r.name, r.id, r.pid, r.udp, r.http, r.control, r.replicaPort, r.dataDir].map(String),
   )
-  const widths = HEAD.map((title, i) => Math.max(title.length, ...cells.map((row) => row[i]!.length)) + 2)
+  const widths = HEADER.map((title, i) => Math.max(title.length, ...cells.map((row) => row[i]!.length)) + 2)
   const line = (row: readonly string[]): string =>
     `    ${row.map((cell, i) => cell.padEnd(widths[i]!)).join('')}`.trimEnd()
   const names = rows[0]!.hosts.flatMap(addressesOf)
@@ -133,11 +133,11 @@ export function clusterWelcome(rows: readonly ClusterRow[], config: TrackerConfi
   return `
   Skep ${version()} is running: a cluster of ${rows.length} replicas, one process each.
 
-${[HEAD, ...cells].map(line).join('\n')}
+${[HEADER, ...cells].map(line).join('\n')}
 
   Announce URLs, one per tier (paste them with a blank line between tiers):
 ${urls.join('\n')}
-  Every replica knows all peers, and a client that gets no response tries the next tier${others(names, rows[0]!.allowPrivate)}.
+  Every replica knows all peers, and a client that gets no response tries the next tier${otherAddressesNote(names, rows[0]!.allowPrivate)}.
 
   Members      ${ctlCommandLine('members', rows[0]!.control, config, keyFile)}   (shows the leader; any control port works)
   Network key  ${keyFile}
@@ -148,15 +148,15 @@ ${sidecarLines(rows, config, keyFile)}
 }
 
 /** Lists the replicas' other addresses, except those from which announces would be rejected. */
-function others(names: readonly string[], allowPrivate: Settings['allowPrivate']): string {
-  const taken = names.slice(1).filter((name) => refusedText(name, allowPrivate) === '')
-  return taken.length === 0 ? '' : `; the replicas also listen on ${taken.join(', ')}`
+function otherAddressesNote(names: readonly string[], allowPrivate: Settings['allowPrivate']): string {
+  const accepted = names.slice(1).filter((name) => addressRejectionNote(name, allowPrivate) === '')
+  return accepted.length === 0 ? '' : `; the replicas also listen on ${accepted.join(', ')}`
 }
 
 /** Returns the `skep ctl` command line for the replica at this control port. */
-function ctlCommandLine(what: string, control: number, config: TrackerConfig, keyFile?: string): string {
+function ctlCommandLine(subcommand: string, control: number, config: TrackerConfig, keyFile?: string): string {
   const port = control === OPTIONS.controlPort.default ? [] : ['--control-port', String(control)]
-  return `${skepCommand()} ${shellWords(['ctl', what, ...port, ...keyFlags(config, keyFile)])}`
+  return `${skepCommand()} ${shellWords(['ctl', subcommand, ...port, ...keyFlags(config, keyFile)])}`
 }
 
 /** Returns the flags that locate the network key. */

@@ -63,7 +63,7 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
   const address = (i: number): string =>
     `${host.includes(':') ? `[${host}]` : host}:${config.replicaPort + PORT_STEP * i}`
   const members = numbers.map((i) => `${name(i)}=${address(i)}`).join(',')
-  const given = [...sources.keys()].filter((key) => sources.get(key) === 'flag' && !PLANNED.includes(key))
+  const passedThrough = [...sources.keys()].filter((key) => sources.get(key) === 'flag' && !PLANNED.includes(key))
   const workers =
     sources.get('udpWorkers') === 'default'
       ? Math.max(1, Math.floor(config.udpWorkers / replicas))
@@ -98,7 +98,7 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
       args: [
         'tracker',
         ...(file === null ? [] : ['--config', file]),
-        ...given.flatMap((key) => flag(key, formattedValue(TABLE, config, key))),
+        ...passedThrough.flatMap((key) => flag(key, formattedValue(TABLE, config, key))),
         ...Object.entries(own).flatMap(([key, value]) => flag(key as ConfigKey, value)),
       ],
     }
@@ -134,16 +134,16 @@ function checkDistinct(
     | 'proxiedUdpPort'
   )[],
 ): void {
-  const taken = new Map<number, string>()
+  const usedPorts = new Map<number, string>()
   for (const key of keys)
     for (const i of numbers) {
       const port = portOf(config[key], i)
-      const what = `--${OPTIONS[key].flag} of r${i}`
-      if (port > 65_535) throw new UsageError(`${what} would be ${port}, but the highest port is 65535`)
+      const label = `--${OPTIONS[key].flag} of r${i}`
+      if (port > 65_535) throw new UsageError(`${label} would be ${port}, but the highest port is 65535`)
       if (port === 0) continue
-      const other = taken.get(port)
+      const other = usedPorts.get(port)
       if (other !== undefined)
-        throw new UsageError(`${other} and ${what} would both be ${port}, because replica N adds 10 times N to each port`)
-      taken.set(port, what)
+        throw new UsageError(`${other} and ${label} would both be ${port}, because replica N adds 10 times N to each port`)
+      usedPorts.set(port, label)
     }
 }

@@ -14,13 +14,13 @@ import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { catchSignals, type Signals } from '@skep/cli/signals.ts'
 import type { Configured } from '../../config/table.ts'
-import { FolderError, prepareFolder } from '../../admin/keys/data-dir.ts'
+import { DataDirError, prepareDataDir } from '../../admin/keys/data-dir.ts'
 import { NetworkKeyError, openNetworkKey } from '../../admin/keys/network-key.ts'
 import { exitIfReadsHang } from '../startup/exit.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { announceUrls, startAgent } from './agent.ts'
 import { type ReplicaPlan, replicaPlans } from './cluster-plan.ts'
-import { type ClusterRow, clusterWelcome } from './banner.ts'
+import { type ClusterRow, clusterBanner } from './banner.ts'
 
 const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 const MAX_REPLICAS = 9
@@ -37,12 +37,12 @@ export type ReplicaReady = {
   readonly passkeys: Settings['passkeys']
 }
 
-type Ended = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
+type ExitStatus = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
 type Child = {
   readonly plan: ReplicaPlan
   readonly process: ChildProcess
-  readonly answering: Promise<ReplicaReady>
-  readonly ended: Promise<Ended>
+  readonly ready: Promise<ReplicaReady>
+  readonly ended: Promise<ExitStatus>
 }
 
 export const addReplicasFlag = (command: Command): Command =>
@@ -76,10 +76,10 @@ export async function runCluster(
   const { config } = configured
   let keyFile: string
   try {
-    prepareFolder(config.dataDir)
+    prepareDataDir(config.dataDir)
     keyFile = (await openNetworkKey(config.dataDir, config.networkKeyFile)).path
   } catch (error) {
-    if (!(error instanceof FolderError || error instanceof NetworkKeyError)) throw error
+    if (!(error instanceof DataDirError || error instanceof NetworkKeyError)) throw error
     complain(error.message)
     return await exitIfReadsHang(error.exitCode)
   }
@@ -87,7 +87,7 @@ export async function runCluster(
   if (existsSync(join(config.dataDir, 'replica')))
     print(`${config.dataDir} also contains the data of a single-replica tracker, which this cluster does not use`)
   process.title = 'skep start'
-  STANDARD_OUTPUT.onRecovered = (lines, why) => print(`output lines dropped: ${lines}, ${why}`)
+  STANDARD_OUTPUT.onRecovered = (lines, reason) => print(`output lines dropped: ${lines}, ${reason}`)
   const signals = catchSignals()
   if (signals.startupSignal.aborted) return stoppedEarly()
   print(`starting ${replicas} replicas; they serve requests once they have elected a leader`)
@@ -99,12 +99,12 @@ export async function runCluster(
   }
   if (failed !== null) {
     const { plan, end } = failed
-    print(`${plan.name} failed to start (${endText(end)}, see above); stopping all replicas`)
+    print(`${plan.name} failed to start (${formatExit(end)}, see above); stopping all replicas`)
     await stopAll(children, signals, false)
     return end.code ?? FAILURE
   }
   const rows = await Promise.all(children.map(rowOf))
-  STANDARD_OUTPUT.write(clusterWelcome(rows, config, keyFile))
+  STANDARD_OUTPUT.write(clusterBanner(rows, config, keyFile))
   const urls = rows.flatMap((row) => announceUrls(row.hosts[0]!, row.udp, row.allowPrivate))
   const firstReplica = { ...rows[0]!, dataDir: config.dataDir, networkKeyFile: keyFile }
   const localAgent =
@@ -117,7 +117,7 @@ export async function runCluster(
           rows.map(({ http }) => http),
         )
   let stopping = false
-  for (const child of children) void child.ended.then((end) => stopping || print(lossText(child, end)))
+  for (const child of children) void child.ended.then((end) => stopping || print(describeExit(child, end)))
   const outcome = await Promise.race([signals.first, Promise.all(children.map((child) => child.ended))])
   if (typeof outcome !== 'string') {
     await localAgent?.stop()
@@ -130,8 +130,8 @@ export async function runCluster(
   print(`${outcome}: stopping all replicas`)
   await Promise.race([localAgent?.stop(), signals.second.catch(() => {})])
   const ends = await stopAll(children, signals, config.purgeOnStop)
-  const bad = children.filter((_, i) => ends[i]!.code !== OK && !lost.has(children[i]!))
-  for (const child of bad) print(`${child.plan.name} exited with ${endText(await child.ended)}`)
+  const bad = children.filter((_, i) => ends[i]!.code !== OK && !reportedExits.has(children[i]!))
+  for (const child of bad) print(`${child.plan.name} exited with ${formatExit(await child.ended)}`)
   print('stopped')
   return bad.length === 0 ? OK : FAILURE
 }
@@ -142,7 +142,7 @@ function stoppedEarly(): number {
 }
 
 /** Replicas that exited on their own and were already reported. */
-const lost = new WeakSet<Child>()
+const reportedExits = new WeakSet<Child>()
 
 function spawnReplica(plan: ReplicaPlan): Child {
   const child = spawn(process.execPath, [...process.execArgv, SKEP, ...plan.args], {
@@ -157,12 +157,12 @@ function spawnReplica(plan: ReplicaPlan): Child {
   createInterface({ input: child.stderr! }).on('line', (line) =>
     process.stderr.write(`${plan.name}: ${line}\n`),
   )
-  const answering = new Promise<ReplicaReady>((resolve) => child.once('message', resolve as never))
-  const ended = new Promise<Ended>((resolve) => {
+  const ready = new Promise<ReplicaReady>((resolve) => child.once('message', resolve as never))
+  const ended = new Promise<ExitStatus>((resolve) => {
     child.once('error', () => resolve({ code: FAILURE, signal: null }))
     child.once('close', (code, signal) => resolve({ code, signal }))
   })
-  return { plan, process: child, answering, ended }
+  return { plan, process: child, ready, ended }
 }
 
 /**
@@ -172,9 +172,9 @@ function spawnReplica(plan: ReplicaPlan): Child {
 const untilServing = (
   children: readonly Child[],
   signals: Signals,
-): Promise<{ plan: ReplicaPlan; end: Ended } | null> =>
+): Promise<{ plan: ReplicaPlan; end: ExitStatus } | null> =>
   Promise.race([
-    Promise.all(children.map((child) => child.answering)).then(() => null),
+    Promise.all(children.map((child) => child.ready)).then(() => null),
     ...children.map((child) => child.ended.then((end) => ({ plan: child.plan, end }))),
     signals.first.then(() => null),
   ])
@@ -186,8 +186,8 @@ async function stopAll(
   children: readonly Child[],
   signals: Signals,
   oneByOne: boolean,
-): Promise<readonly Ended[]> {
-  const ends: Promise<Ended>[] = []
+): Promise<readonly ExitStatus[]> {
+  const ends: Promise<ExitStatus>[] = []
   signals.second.catch(() => {
     for (const { process: each } of children) each.kill('SIGKILL')
   })
@@ -199,20 +199,20 @@ async function stopAll(
   return await Promise.all(ends)
 }
 
-async function rowOf({ plan, process: { pid }, answering }: Child): Promise<ClusterRow & ReplicaReady> {
-  return { ...plan, ...(await answering), pid: pid ?? 0 }
+async function rowOf({ plan, process: { pid }, ready }: Child): Promise<ClusterRow & ReplicaReady> {
+  return { ...plan, ...(await ready), pid: pid ?? 0 }
 }
 
-const endText = ({ code, signal }: Ended): string => (signal === null ? `exit code ${code}` : `${signal}`)
+const formatExit = ({ code, signal }: ExitStatus): string => (signal === null ? `exit code ${code}` : `${signal}`)
 
-function lossText(child: Child, end: Ended): string {
-  lost.add(child)
-  const { plan, process: gone } = child
-  const how =
+function describeExit(child: Child, end: ExitStatus): string {
+  reportedExits.add(child)
+  const { plan, process: exitedProcess } = child
+  const outcome =
     end.signal !== null
       ? `was killed (${end.signal})`
       : end.code === OK
         ? 'has stopped'
-        : `exited with ${endText(end)}`
-  return `${plan.name} (process ${gone.pid}) ${how}; the cluster keeps serving while a majority is running. To restart the replica: ${skepCommand()} ${shellWords(plan.args)}`
+        : `exited with ${formatExit(end)}`
+  return `${plan.name} (process ${exitedProcess.pid}) ${outcome}; the cluster keeps serving while a majority is running. To restart the replica: ${skepCommand()} ${shellWords(plan.args)}`
 }

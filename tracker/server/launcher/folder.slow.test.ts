@@ -21,7 +21,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { guessBits, MIN_KEY_BITS } from '../../admin/keys/key-warnings.ts'
+import { estimateEntropyBits, MIN_KEY_BITS } from '../../admin/keys/key-warnings.ts'
 import { answering, folder, LOCAL, skep } from './process.case.ts'
 
 const windows = process.platform === 'win32'
@@ -79,9 +79,9 @@ test('random keys are never rated guessable, and typical hand-made keys are', ()
     const bytes = crypto.getRandomValues(new Uint8Array(32))
     for (const encoding of ['hex', 'base64', 'base64url'] as const) {
       const key = Buffer.from(bytes).toString(encoding)
-      assert.ok(guessBits(key) > MIN_KEY_BITS, key)
+      assert.ok(estimateEntropyBits(key) > MIN_KEY_BITS, key)
     }
-    assert.ok(guessBits(Buffer.from(bytes).toString('hex').slice(0, 32)) > MIN_KEY_BITS)
+    assert.ok(estimateEntropyBits(Buffer.from(bytes).toString('hex').slice(0, 32)) > MIN_KEY_BITS)
   }
   for (const key of [
     'k'.repeat(64),
@@ -92,7 +92,7 @@ test('random keys are never rated guessable, and typical hand-made keys are', ()
     'password1password1password1password1',
     '12345678901234567890123456789012',
   ])
-    assert.ok(guessBits(key) < MIN_KEY_BITS, `${key}: ${guessBits(key)}`)
+    assert.ok(estimateEntropyBits(key) < MIN_KEY_BITS, `${key}: ${estimateEntropyBits(key)}`)
 })
 
 /** Mounts a tmpfs with the given options and returns its path. */

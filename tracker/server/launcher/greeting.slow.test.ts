@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { newCommand } from '@skep/cli/command.ts'
 import { addConfigFlags, configOf } from '../../config/table.ts'
 import { announce, folder, get, LOCAL, skep } from './process.case.ts'
-import { clusterWelcome } from './banner.ts'
+import { clusterBanner } from './banner.ts'
 
 test('skep start prints progress, marks URLs whose clients are rejected, and warns about rejections', async (t) => {
   const dataDir = join(folder(t), 'data')
@@ -15,18 +15,18 @@ test('skep start prints progress, marks URLs whose clients are rejected, and war
   const { child, said, ended, text } = skep(t, [...args, '--allow-private-ips=off'])
   await said(/Press Ctrl-C to stop/)
   assert.match(text(), /^skep: starting r0 as a new single-replica tracker in .*data/)
-  const why = '127\\.0\\.0\\.1 is a private IP address, which this tracker does not accept'
+  const reason = '127\\.0\\.0\\.1 is a private IP address, which this tracker does not accept'
   const urls = text().match(
-    new RegExp(`^ +(udp|http)://127.* +\\(clients at this address are rejected: ${why}\\)$`, 'gm'),
+    new RegExp(`^ +(udp|http)://127.* +\\(clients at this address are rejected: ${reason}\\)$`, 'gm'),
   )
   assert.equal(urls?.length, 2, text())
   const port = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
   // A rejection over UDP alone must trigger the warning.
   const announced = skep(t, ['announce', /udp:\/\/127\.0\.0\.1:\d+\/announce/.exec(text())![0]])
   assert.equal((await announced.ended).code, 1)
-  assert.match(announced.text(), new RegExp(why))
+  assert.match(announced.text(), new RegExp(reason))
   await said(/announces were rejected because of their source address/)
-  assert.match((await get(port, announce(7001))).text, new RegExp(why))
+  assert.match((await get(port, announce(7001))).text, new RegExp(reason))
   child.kill('SIGTERM')
   assert.equal((await ended).code, 0)
 
@@ -50,7 +50,7 @@ test('the cluster banner marks rejected URLs and omits other addresses that woul
       dataDir: 'd',
       hosts,
     }
-    return clusterWelcome([{ ...row, name: 'r0', allowPrivate }], config, 'key')
+    return clusterBanner([{ ...row, name: 'r0', allowPrivate }], config, 'key')
   }
   const marked =
     /^ +(udp|http):.*announce +\(clients at this address are rejected: 10\.0\.0\.1 is a private IP address/gm
@@ -77,9 +77,9 @@ test('the cluster banner shows the sidecar command for each replica', {
     },
     ...{ udp: 6969, http: 8168, control: 8169 + 10 * i, replicaPort: 5560, proxiedUdpPort },
   })
-  const banner = clusterWelcome([row(0), row(1)], config, 'key')
+  const banner = clusterBanner([row(0), row(1)], config, 'key')
   assert.match(banner, /sidecar per replica:\n.* multicast\n.* multicast --replica 127\.0\.0\.1:5567\n\n/)
-  assert.doesNotMatch(clusterWelcome([row(0, 0), row(1, 0)], config, 'key'), /multicast/)
+  assert.doesNotMatch(clusterBanner([row(0, 0), row(1, 0)], config, 'key'), /multicast/)
 })
 
 test('a bare --allow-private-ips means on, --no-allow-private-ips off', () => {

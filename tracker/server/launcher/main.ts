@@ -9,9 +9,9 @@ import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { catchSignals, ForcedExitError, type Signals } from '@skep/cli/signals.ts'
 import { CertificateError } from '@skep/cli/tls/certificates.ts'
 import { InvalidListError } from '../../admin/access/lists.ts'
-import { FolderError } from '../../admin/keys/data-dir.ts'
+import { DataDirError } from '../../admin/keys/data-dir.ts'
 import { NetworkKeyError, networkKeyPath } from '../../admin/keys/network-key.ts'
-import { readOverrides, Setup } from '../../config/overrides.ts'
+import { readOverrides, LiveConfig } from '../../config/overrides.ts'
 import { addConfigFlags, configOf } from '../../config/table.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { HttpOpenError } from '../../frontend/http/common/listen-error.ts'
@@ -19,11 +19,11 @@ import { UdpOpenError } from '../../frontend/udp/start.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
 import { UdpEngineUnavailable } from '../components.ts'
 import { exitIfReadsHang } from '../startup/exit.ts'
-import { type Running, run } from '../startup/replica.ts'
+import { type RunningReplica, run } from '../startup/replica.ts'
 import type { StandbyReplica } from '../startup/standby.ts'
-import { offerXdp } from '../startup/xdp-engine.ts'
+import { setUpXdp } from '../startup/xdp-engine.ts'
 import { addAgentFlags, agentArgs, announceUrls, type LocalAgent, startAgent } from './agent.ts'
-import { startingMessage, version, welcome } from './banner.ts'
+import { startingMessage, version, singleReplicaBanner } from './banner.ts'
 import { addReplicasFlag, type ReplicaReady, replicasOf, runCluster } from './cluster.ts'
 
 /** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
@@ -50,21 +50,21 @@ export const startCommand = (args: string[]): Promise<number> =>
     args,
     'pretty',
     (running, id, config) => {
-      STANDARD_OUTPUT.write(welcome(running, id, config))
+      STANDARD_OUTPUT.write(singleReplicaBanner(running, id, config))
     },
   )
 
 /** Called once the replica is serving. `id` is its short ID (`--id`). */
-type Greet = (running: Running, id: number, config: TrackerConfig, log: Logger) => void
+type OnServing = (running: RunningReplica, id: number, config: TrackerConfig, log: Logger) => void
 
 async function command(
   name: string,
-  what: string,
+  description: string,
   args: string[],
   format: 'auto' | 'pretty',
-  greet: Greet,
+  onServing: OnServing,
 ): Promise<number> {
-  const parsed = addConfigFlags(newCommand(name, what))
+  const parsed = addConfigFlags(newCommand(name, description))
   if (format === 'pretty') addAgentFlags(addReplicasFlag(parsed))
   await parsed.parseAsync(args, { from: 'user' })
   const configured = configOf(parsed, process.env, readOverrides)
@@ -90,18 +90,18 @@ async function command(
     log.info('stopped')
     return OK
   }
-  const xdp = await offerXdp(config, configured.file, signals.startupSignal)
+  const xdp = await setUpXdp(config, configured.file, signals.startupSignal)
   let localAgent: LocalAgent | null = null
   try {
     const { startupSignal: signal } = signals
     const running = await Promise.race([
-      run({ setup: new Setup(configured), version: version(), log, signal, xdp }),
+      run({ setup: new LiveConfig(configured), version: version(), log, signal, xdp }),
       signals.second,
     ])
-    const early = Promise.race([running.failed, running.asked, signals.first]).then(() => false)
+    const early = Promise.race([running.failed, running.lifecycleRequested, signals.first]).then(() => false)
     if (await Promise.race([early, running.serving.then(() => !signals.startupSignal.aborted)])) {
       for (const warning of running.warnings) log.warn(warning)
-      greet(running, await running.number(), config, log)
+      onServing(running, await running.memberNumber(), config, log)
       if (agent !== null) {
         const { hosts, ports } = running
         const { allowPrivate, passkeys } = running.settings()
@@ -110,13 +110,13 @@ async function command(
         localAgent = await startAgent(agent, urls, { ...config, ...ports, passkeys, networkKeyFile })
       }
     }
-    return await exitIfReadsHang(await untilEnd(running, localAgent, config, signals, log))
+    return await exitIfReadsHang(await runUntilExit(running, localAgent, config, signals, log))
   } catch (error) {
     if (error instanceof ReplicaFailed && error.kind === 'stopped') {
       log.info('stopped')
       return await exitIfReadsHang(OK)
     }
-    return await exitIfReadsHang(explain(error, config, log))
+    return await exitIfReadsHang(reportFatalError(error, config, log))
   }
 }
 
@@ -124,8 +124,8 @@ async function command(
  * Runs until a signal, a stop request or a failure, including any restarts from standby. Returns the exit
  * code.
  */
-async function untilEnd(
-  running: Running,
+async function runUntilExit(
+  running: RunningReplica,
   localAgent: LocalAgent | null,
   config: TrackerConfig,
   signals: Signals,
@@ -133,7 +133,7 @@ async function untilEnd(
 ): Promise<number> {
   const end = await Promise.race([
     signals.first.then((signal) => ({ why: signal, purge: config.purgeOnStop, stays: false })),
-    running.asked.then((request) => {
+    running.lifecycleRequested.then((request) => {
       const { purge, keepControl: stays } = { keepControl: false, purge: false, ...request }
       return { why: 'control API', purge: purge || (config.purgeOnStop && !stays), stays }
     }),
@@ -141,13 +141,13 @@ async function untilEnd(
   ])
   if (end instanceof Error) {
     // The caller exits the process, which also stops the parts that are still running.
-    return explain(end, config, log)
+    return reportFatalError(end, config, log)
   }
   log.info({ why: end.why, purge: end.purge }, 'stopping')
   if (end.stays) {
-    const next = await waitInStandby(await running.rest(), signals, log)
-    if (next instanceof Error) return explain(next, config, log)
-    if (next !== null) return await untilEnd(next, localAgent, config, signals, log)
+    const next = await waitInStandby(await running.enterStandby(), signals, log)
+    if (next instanceof Error) return reportFatalError(next, config, log)
+    if (next !== null) return await runUntilExit(next, localAgent, config, signals, log)
     await Promise.race([localAgent?.stop(), signals.second])
     log.info('stopped')
     return OK
@@ -162,17 +162,17 @@ async function untilEnd(
 
 /** Waits in standby. Returns the restarted replica, an error, or null if it was told to exit. */
 async function waitInStandby(
-  standby: StandbyReplica<Running>,
+  standby: StandbyReplica<RunningReplica>,
   signals: Signals,
   log: Logger,
-): Promise<Running | Error | null> {
+): Promise<RunningReplica | Error | null> {
   log.info(
     'in standby: only the control API, probes and web UI are running; restart the replica with skep ctl start',
   )
   for (;;) {
-    const event = await Promise.race([signals.first, standby.asked, standby.failed])
+    const event = await Promise.race([signals.first, standby.lifecycleRequested, standby.failed])
     if (event instanceof Error) return event
-    if (typeof event === 'string' || event.what === 'stop') {
+    if (typeof event === 'string' || event.kind === 'stop') {
       await Promise.race([standby.stop(), signals.second])
       return null
     }
@@ -188,16 +188,16 @@ async function waitInStandby(
 }
 
 /** Logs a fatal error and returns the exit code for its cause. */
-function explain(error: unknown, config: TrackerConfig, log: Logger): number {
+function reportFatalError(error: unknown, config: TrackerConfig, log: Logger): number {
   const { code, syscall } = error as NodeJS.ErrnoException
   if (error instanceof ReplicaFailed && error.kind === 'port') {
-    const certified = config.replicaTlsCert !== null && error.message.includes(`:${config.replicaTlsPort}`)
-    const [port, flag] = certified
+    const isTlsPort = config.replicaTlsCert !== null && error.message.includes(`:${config.replicaTlsPort}`)
+    const [port, flag] = isTlsPort
       ? [config.replicaTlsPort, '--replica-tls-port']
       : [config.replicaPort, '--replica-port']
-    const why = `cannot be opened: ${error.message}`
+    const reason = `cannot be opened: ${error.message}`
     log.fatal(
-      `replica port ${port} on ${config.replicaHost} ${why}; change it with ${flag} or --replica-host`,
+      `replica port ${port} on ${config.replicaHost} ${reason}; change it with ${flag} or --replica-host`,
     )
     return UNAVAILABLE
   }
@@ -215,7 +215,7 @@ function explain(error: unknown, config: TrackerConfig, log: Logger): number {
     return UNAVAILABLE
   }
   if (
-    error instanceof FolderError ||
+    error instanceof DataDirError ||
     error instanceof InvalidListError ||
     error instanceof NetworkKeyError ||
     error instanceof CertificateError
@@ -228,9 +228,9 @@ function explain(error: unknown, config: TrackerConfig, log: Logger): number {
     return OK + 130
   }
   if (syscall === 'listen' || syscall === 'getaddrinfo') {
-    const why = code === 'EADDRINUSE' ? 'is already in use' : `cannot be opened: ${code}`
+    const reason = code === 'EADDRINUSE' ? 'is already in use' : `cannot be opened: ${code}`
     log.fatal(
-      `control API port ${config.controlPort} on ${config.controlHost} ${why}; change it with --control-port or --control-host`,
+      `control API port ${config.controlPort} on ${config.controlHost} ${reason}; change it with --control-port or --control-host`,
     )
     return UNAVAILABLE
   }

@@ -68,18 +68,18 @@ test('a replica joins through a peers file, and one with the wrong key is reject
     its.bootstrapPendingReason,
     new RegExp(`"127.0.0.1:${port}": different network key. All replicas need the same --network-key-file`),
   )
-  const ours = await until(control, (s) => s.raft!.refusedDials.length > 0 && s.raft!.members.length === 2)
-  const { from, name, key, outgoing } = ours.raft!.refusedDials[0]!
+  const previousUmask = await until(control, (s) => s.raft!.refusedDials.length > 0 && s.raft!.members.length === 2)
+  const { from, name, key, outgoing } = previousUmask.raft!.refusedDials[0]!
   assert.deepEqual([from, name, key, outgoing], ['127.0.0.1', 'r2', networkKeyName(KEYS.wrong), false])
-  const warning = ours.warnings.find((w) => /\(reported name r2\): wrong network key/.test(w))
+  const warning = previousUmask.warnings.find((w) => /\(reported name r2\): wrong network key/.test(w))
   assert.match(
     warning ?? '',
     new RegExp(`${networkKeyName(KEYS.wrong)}, expected ${networkKeyName(KEYS.right)}`),
   )
-  assert.ok(![...Object.values(KEYS)].some((secret) => JSON.stringify([ours, its]).includes(secret)))
+  assert.ok(![...Object.values(KEYS)].some((secret) => JSON.stringify([previousUmask, its]).includes(secret)))
 
   // The cluster is unaffected: it keeps serving, and both members have the expected IDs.
-  assert.deepEqual(ours.raft!.members.map((m) => [m.name, m.number]).sort(), [
+  assert.deepEqual(previousUmask.raft!.members.map((m) => [m.name, m.number]).sort(), [
     ['r0', 1],
     ['r1', 7],
   ])

@@ -42,21 +42,21 @@ function replicas(t: TestContext) {
       ...['--replica-host=127.0.0.1', `--replica-port=${port}`, `--network-key-file=${key}`],
       ...[...by, '--replica-tls=required', `--replica-tls-port=${port + 1}`, ...more],
     ])
-  const asked = (control: unknown): string[] => [`--control-port=${control}`, `--network-key-file=${key}`]
+  const lifecycleRequested = (control: unknown): string[] => [`--control-port=${control}`, `--network-key-file=${key}`]
   /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
   const until = async (control: unknown, is: (status: Status) => boolean): Promise<Status> => {
     for (;;) {
-      const now = JSON.parse((await ctl('status', '--json', ...asked(control))).text) as Status
+      const now = JSON.parse((await ctl('status', '--json', ...lifecycleRequested(control))).text) as Status
       if (is(now)) return now
     }
   }
-  return { dir, start, tls, asked, until }
+  return { dir, start, tls, lifecycleRequested, until }
 }
 
 test('with replica TLS required, a cluster bootstraps, grows by snapshot, rejects a foreign CA and recovers', {
   timeout: 400_000,
 }, async (t) => {
-  const { dir, start, tls, asked, until } = replicas(t)
+  const { dir, start, tls, lifecycleRequested, until } = replicas(t)
   const port = await freePortSeries()
   const named = `--initial-members=r0=127.0.0.1:${port},r1=127.0.0.1:${port + 10}`
   const first = start('r0', port, [named])
@@ -67,7 +67,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   // Announces at either replica must reach both, and also a new member through a snapshot.
   for (const [i, { http }] of [a, b].entries())
     assert.match((await get(http, announce(7001 + i))).text, /8:interval/)
-  for (const { control } of [a, b]) assert.equal((await ctl('snapshot', 'take', ...asked(control))).code, 0)
+  for (const { control } of [a, b]) assert.equal((await ctl('snapshot', 'take', ...lifecycleRequested(control))).code, 0)
   const third = start('r2', port + 20, [`--join=127.0.0.1:${port}`])
   const c = await third.line(/^answering$/)
   assert.match((await get(c.http, announce(7003))).text, /8:completei3e/)

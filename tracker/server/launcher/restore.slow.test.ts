@@ -76,8 +76,8 @@ test('restoring into a running cluster previews the loss and requires the cluste
 
 test('--restore-from initializes a new cluster, is ignored by an existing one, and rejects an invalid file', async (t) => {
   const dir = folder(t)
-  const [saves, data] = [join(dir, 'saves'), join(dir, 'data')]
-  mkdirSync(saves)
+  const [backups, data] = [join(dir, 'saves'), join(dir, 'data')]
+  mkdirSync(backups)
   const before = await answering(t, join(dir, 'from'), `--backup-dir=${join(dir, 'nowhere')}`)
   for (const port of [7001, 7002, 7003]) await before.get(announce(port))
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${before.control}`]
@@ -86,9 +86,9 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
   );
   before.child.kill('SIGTERM')
   await before.ended
-  const from = await answering(t, join(dir, 'from'), `--backup-dir=${saves}`)
-  while (!readdirSync(saves).some((name) => /^\d{8}T\d{6}Z-r0.skep$/.test(name))) await wait(20)
-  const file = join(saves, readdirSync(saves)[0]!)
+  const from = await answering(t, join(dir, 'from'), `--backup-dir=${backups}`)
+  while (!readdirSync(backups).some((name) => /^\d{8}T\d{6}Z-r0.skep$/.test(name))) await wait(20)
+  const file = join(backups, readdirSync(backups)[0]!)
   while (!/^skep_backup_bytes [1-9]/m.test((await from.get('/metrics')).text));
 
   const to = await answering(t, data, `--restore-from=${file}`)
@@ -159,10 +159,10 @@ async function leaderOf(replicas: readonly Replica[]): Promise<Replica> {
 
 /** Returns the difference between a replica's table and the expected one. */
 async function differenceAt({ client }: Replica, expected: Store): Promise<RestoreDifference> {
-  const pieces = async function* () {
-    for await (const { chunk: piece } of client.saveSnapshot({})) yield piece
+  const chunks = async function* () {
+    for await (const { chunk: chunk } of client.saveSnapshot({})) yield chunk
   }
-  return differenceOf(await tableOf(chunksIn(pieces())), expected, 1)
+  return differenceOf(await tableOf(chunksIn(chunks())), expected, 1)
 }
 
 test('a restore interrupted by killing the leader changes nothing, and a retry reaches all three replicas', {

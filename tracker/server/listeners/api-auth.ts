@@ -3,27 +3,27 @@
 
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { hasRole } from '../../admin/auth/roles.ts'
-import { WrongTokens } from '../../admin/auth/token-rate-limit.ts'
-import { digestOf, isAmong, type Tokens } from '../../admin/auth/tokens.ts'
+import { InvalidTokenLimiter } from '../../admin/auth/token-rate-limit.ts'
+import { digestOf, includesDigest, type Tokens } from '../../admin/auth/tokens.ts'
 import { listingToken } from '../../admin/keys/network-key.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
 type Keys = { readonly keys: readonly string[]; subscribe(take: (keys: readonly string[]) => void): void }
 
-export class Callers {
-  private readonly tokens: Pick<Tokens, 'shown'>
+export class ApiAuthenticator {
+  private readonly tokens: Pick<Tokens, 'authenticate'>
   /** Digests of the listing tokens, which may only list swarms. */
   private listingDigests: readonly Uint8Array[] = []
-  private readonly wrongTokens = new WrongTokens(monotonicMs, 'the gRPC/Connect API')
+  private readonly invalidTokens = new InvalidTokenLimiter(monotonicMs, 'the gRPC/Connect API')
 
   /** `tokens` are the control API's tokens. */
-  constructor(keys: Keys, tokens: Pick<Tokens, 'shown'>) {
+  constructor(keys: Keys, tokens: Pick<Tokens, 'authenticate'>) {
     this.tokens = tokens
-    const take = (now: readonly string[]): void => {
+    const onChange = (now: readonly string[]): void => {
       this.listingDigests = now.map((key) => digestOf(listingToken(key)))
     }
-    take(keys.keys)
+    onChange(keys.keys)
     keys.subscribe(take)
   }
 
@@ -33,16 +33,16 @@ export class Callers {
    */
   rightOf(authorization: string, address: string): RpcPermission {
     if (authorization === '') return 'anybody'
-    const given = parseBearerToken(authorization) ?? ''
+    const bearerToken = parseBearerToken(authorization) ?? ''
     // Always check both kinds of token, regardless of which one matches.
-    const [shown, reads] = [this.tokens.shown(given), isAmong(digestOf(given), this.listingDigests)]
-    if (shown !== null) return hasRole(shown.caller.role, 'operator') ? 'write' : 'read'
-    if (reads) return 'read'
-    return this.wrongTokens.another(address).seconds === 0 ? 'wrong' : 'wrong again'
+    const [token, isListingToken] = [this.tokens.authenticate(bearerToken), includesDigest(digestOf(bearerToken), this.listingDigests)]
+    if (token !== null) return hasRole(token.caller.role, 'operator') ? 'write' : 'read'
+    if (isListingToken) return 'read'
+    return this.invalidTokens.recordFailure(address).retryAfterSeconds === 0 ? 'wrong' : 'wrong again'
   }
 
   /** Returns human-readable warnings about invalid tokens. */
   warnings(): string[] {
-    return this.wrongTokens.warnings()
+    return this.invalidTokens.warnings()
   }
 }

@@ -23,11 +23,11 @@ import {
   startControlServer,
 } from '../../admin/control/server.ts'
 import { controlToken, networkKeyName, type WatchedKeys } from '../../admin/keys/network-key.ts'
-import type { Setup } from '../../config/overrides.ts'
+import type { LiveConfig } from '../../config/overrides.ts'
 import type { Probe } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import { controlNamesOf } from '../components.ts'
-import type { CertificateFigures } from '../stats/metrics.ts'
+import type { CertificateState } from '../stats/metrics.ts'
 import type { Tls } from './tls.ts'
 
 /** The running member that the control API delegates to. */
@@ -38,14 +38,14 @@ export type RunningMember = MemberOperations & {
   readonly replica: Pick<ReplicaHandle, 'drain' | 'note'>
 }
 
-type Watched = {
+type WatchedResource = {
   readonly error: string
   /** Returns all warnings about the file, including `fault`. */
   warnings?(): string[]
   stop(): void
 }
 
-const STOPPED = 'in standby until skep ctl start'
+const STANDBY_REASON = 'in standby until skep ctl start'
 
 class ControlListener implements ControlledReplica {
   private readonly name: string
@@ -58,24 +58,24 @@ class ControlListener implements ControlledReplica {
   private readonly log: Logger
   private stopController = new AbortController()
   private lifecycleRequest = Promise.withResolvers<LifecycleRequest>()
-  watched: Watched[] = []
-  readonly setup: Setup
+  watchedFiles: WatchedResource[] = []
+  readonly setup: LiveConfig
   /** The certificate for connections to other replicas, or null if only the network key is used. */
-  replicaTls: CertificateFigures | null = null
+  replicaTls: CertificateState | null = null
   private runningMember: RunningMember | null = null
-  private pendingReason = 'reading the Raft log'
+  private notMemberReason = 'reading the Raft log'
   /** True if the replica is in standby: stopped, but able to start again. */
-  private standby = false
+  private inStandby = false
   /** Error of the last failed start, or ''. */
   private startError = ''
   /** True once a final stop has been requested. */
-  private ended = false
+  private isExiting = false
   /** The control server, or null until it is listening. */
   server: ControlServer | null = null
   /** True while draining before a shutdown. The replica fails readiness but keeps serving. */
   draining = false
 
-  constructor(setup: Setup, version: string, keys: WatchedKeys, tls: Tls | null, log: Logger) {
+  constructor(setup: LiveConfig, version: string, keys: WatchedKeys, tls: Tls | null, log: Logger) {
     this.tls = tls
     this.setup = setup
     this.name = setup.config.name
@@ -83,18 +83,18 @@ class ControlListener implements ControlledReplica {
     this.keys = keys
     // Log audit records at info level, whatever the configured level, unless logging is silent.
     this.log = log.level === 'silent' ? log : log.child({}, { level: 'info' })
-    const take = (now: readonly string[]): void => this.tokens.setRoot(now.map(controlToken))
-    take(keys.keys)
+    const onChange = (now: readonly string[]): void => this.tokens.setRoot(now.map(controlToken))
+    onChange(keys.keys)
     keys.subscribe(take)
   }
 
   /** Resolves when a stop or start is requested through the control API. */
-  get asked(): Promise<LifecycleRequest> {
+  get lifecycleRequested(): Promise<LifecycleRequest> {
     return this.lifecycleRequest.promise
   }
 
   /** Aborted when a stop is requested. */
-  get ending(): AbortSignal {
+  get stopSignal(): AbortSignal {
     return this.stopController.signal
   }
 
@@ -102,35 +102,35 @@ class ControlListener implements ControlledReplica {
    * Enters standby after the member has stopped. Tokens that were valid at that time stay valid. `fault` is
    * the error of a failed start, or ''.
    */
-  rest(startError: string): void {
-    const { runningMember: behind } = this
-    if (behind !== null) this.tokens.setKept(tokenLookup(behind.changes.credentials.list('token')))
-    for (const file of this.watched) file.stop()
-    this.watched = []
+  enterStandby(startError: string): void {
+    const { runningMember: member } = this
+    if (member !== null) this.tokens.setStoredLookup(tokenLookup(member.changes.credentials.list('token')))
+    for (const file of this.watchedFiles) file.stop()
+    this.watchedFiles = []
     this.runningMember = null
     this.replicaTls = null
     this.draining = false
-    this.standby = true
-    if (!this.ended) {
+    this.inStandby = true
+    if (!this.isExiting) {
       this.lifecycleRequest = Promise.withResolvers()
       this.stopController = new AbortController()
     }
     this.startError = startError === '' ? '' : `the last start failed: ${startError}`
-    this.pendingReason = startError === '' ? STOPPED : `${STOPPED}; ${this.startError}`
+    this.notMemberReason = startError === '' ? STANDBY_REASON : `${STANDBY_REASON}; ${this.startError}`
   }
 
   /** Sets the reason why this replica is not a member yet. '' means that it is only reading its log. */
-  note(reason: string): void {
-    this.pendingReason = reason === '' ? 'reading the Raft log' : reason
+  setPendingReason(reason: string): void {
+    this.notMemberReason = reason === '' ? 'reading the Raft log' : reason
   }
 
   /** Registers a watched file. Its errors appear in the status, and it is watched until the replica stops. */
-  watch(file: Watched): void {
-    this.watched.push(file)
+  watch(file: WatchedResource): void {
+    this.watchedFiles.push(file)
   }
 
   /** Returns the active certificates, keyed by purpose. */
-  certificates(): Readonly<Record<string, CertificateFigures>> {
+  certificates(): Readonly<Record<string, CertificateState>> {
     return {
       ...(this.tls === null ? {} : { public: this.tls.certificate }),
       ...(this.replicaTls === null ? {} : { replica: this.replicaTls }),
@@ -138,19 +138,19 @@ class ControlListener implements ControlledReplica {
   }
 
   /** Attaches the running member, which enables the full API. */
-  open(runningMember: RunningMember): void {
+  attachMember(runningMember: RunningMember): void {
     this.runningMember = runningMember
-    this.tokens.setKept(runningMember.changes.credentials.token)
+    this.tokens.setStoredLookup(runningMember.changes.credentials.token)
     if (this.draining) void runningMember.replica.drain(true).catch(() => {})
   }
 
   /** Records an attempted change in the audit log. */
   audit(record: AuditRecord): void {
-    const { who, from, what, outcome } = record
+    const { who: description, from, what, outcome } = record
     this.log.info({ audit: true, ...record }, 'control API request')
     const result = outcome === 'done' ? '' : `: ${outcome}`
     // Do not replicate denied attempts: an unauthorized caller must not cause disk writes on every replica.
-    this.runningMember?.replica.note(`${who} from ${from}: ${what}${result}`, outcome !== 'permission_denied')
+    this.runningMember?.replica.note(`${description} from ${from}: ${what}${result}`, outcome !== 'permission_denied')
   }
 
   /** Returns the control server's counters. */
@@ -158,12 +158,12 @@ class ControlListener implements ControlledReplica {
     return this.server?.counts ?? controlCounts()
   }
 
-  born(): MemberOperations | null {
+  memberOperations(): MemberOperations | null {
     return this.runningMember
   }
 
-  awaits(): string {
-    return this.runningMember === null ? this.pendingReason : ''
+  pendingReason(): string {
+    return this.runningMember === null ? this.notMemberReason : ''
   }
 
   live(): Probe {
@@ -171,17 +171,17 @@ class ControlListener implements ControlledReplica {
   }
 
   ready(): Probe {
-    return this.runningMember?.ready() ?? { ok: false, reason: this.pendingReason }
+    return this.runningMember?.ready() ?? { ok: false, reason: this.notMemberReason }
   }
 
   async status(): Promise<StatusMessage> {
     const certificates = Object.entries(this.certificates()).map(([use, { expiresAt, error }]) =>
-      create(CertificateSchema, { use, error: error, expiresAt: BigInt(Math.floor(expiresAt / 1000)) }),
+      create(CertificateSchema, { use, error, expiresAt: BigInt(Math.floor(expiresAt / 1000)) }),
     )
     const networkKeys = this.keys.keys.map(networkKeyName)
     const own = { networkKeys, certificates, draining: this.draining }
-    const warnings = [this.keys, ...this.watched].flatMap(
-      (file: Watched) =>
+    const warnings = [this.keys, ...this.watchedFiles].flatMap(
+      (file: WatchedResource) =>
         file.warnings?.() ??
         (file.error === '' ? [] : [`${file.error}. The previous content stays active`]),
     )
@@ -192,9 +192,9 @@ class ControlListener implements ControlledReplica {
         name: this.name,
         version: this.version,
         uptimeSeconds: process.uptime(),
-        state: this.standby ? State.STOPPED : State.STARTING,
-        notReady: this.pendingReason,
-        bootstrapPendingReason: this.pendingReason,
+        state: this.inStandby ? State.STOPPED : State.STARTING,
+        notReady: this.notMemberReason,
+        bootstrapPendingReason: this.notMemberReason,
         warnings: this.startError === '' ? warnings : [this.startError, ...warnings],
       }
     const status = await this.runningMember.status()
@@ -212,21 +212,21 @@ class ControlListener implements ControlledReplica {
   }
 
   stopped(): boolean {
-    return this.standby
+    return this.inStandby
   }
 
   stop(purge: boolean, keepControl: boolean): void {
-    if (keepControl && this.standby) return
-    this.ended = !keepControl
-    this.lifecycleRequest.resolve({ what: 'stop', purge, keepControl })
+    if (keepControl && this.inStandby) return
+    this.isExiting = !keepControl
+    this.lifecycleRequest.resolve({ kind: 'stop', purge, keepControl })
     this.stopController.abort()
   }
 
   start(): void {
-    this.standby = false
+    this.inStandby = false
     this.startError = ''
-    this.pendingReason = 'reading the Raft log'
-    this.lifecycleRequest.resolve({ what: 'start' })
+    this.notMemberReason = 'reading the Raft log'
+    this.lifecycleRequest.resolve({ kind: 'start' })
     this.lifecycleRequest = Promise.withResolvers()
   }
 }
@@ -235,7 +235,7 @@ export type OpenControlListener = ControlListener & { readonly port: number; clo
 
 /** Starts the control API listener. Rejects with the error from `listen`. */
 export async function openControlListener(
-  setup: Setup,
+  setup: LiveConfig,
   version: string,
   keys: WatchedKeys,
   tls: Tls | null,
@@ -253,12 +253,12 @@ export async function openControlListener(
     live: () => listener.live(),
     passkeyMetrics: () =>
       passkeyMetrics(
-        (slot) => listener.born()?.changes.credentials.page('passkey', slot) ?? { found: [], next: 0 },
+        (slot) => listener.memberOperations()?.changes.credentials.page('passkey', slot) ?? { found: [], next: 0 },
       ),
   })
   listener.server = server
   const close = (): Promise<void> => {
-    for (const file of listener.watched) file.stop()
+    for (const file of listener.watchedFiles) file.stop()
     return server.stop()
   }
   return Object.assign(listener, { port: server.port, close })

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ROOT, world } from '../../admin/control/world.case.ts'
+import { ROOT, startFixture } from '../../admin/control/world.case.ts'
 import { parseAddress } from '../../frontend/http/common/address.ts'
 import type { CallRequest } from '../../frontend/rpc/service.ts'
-import { Relay } from './control-relay.ts'
+import { ControlRelay } from './control-relay.ts'
 
 type CallOptions = {
   readonly token: string
@@ -18,17 +18,17 @@ type CallOptions = {
 
 /** Starts two replicas with a control API each, and a relay on r0. */
 async function relayed(t: TestContext) {
-  const [r0, r1] = [await world(t, { status: { name: 'r0' } }), await world(t, { status: { name: 'r1' } })]
+  const [r0, r1] = [await startFixture(t, { status: { name: 'r0' } }), await startFixture(t, { status: { name: 'r1' } })]
   const tokens = new Map<string, string>()
   for (const [name, role] of [
     ['anna', TokenRole.READER],
     ['otto', TokenRole.ADMIN],
   ] as const)
     tokens.set(name, (await r0.root.addToken({ name, role })).text)
-  const relay = new Relay({
+  const relay = new ControlRelay({
     tokens: r0.tokens,
     rightOf: () => 'wrong',
-    own: `127.0.0.1:${r0.port}`,
+    localEndpoint: `127.0.0.1:${r0.port}`,
     members: async () => [
       { name: 'r0', self: true, controlAddress: '' },
       { name: 'r1', self: false, controlAddress: `127.0.0.1:${r1.port}` },
@@ -37,7 +37,7 @@ async function relayed(t: TestContext) {
     certificate: null,
   })
   t.after(() => relay.stop())
-  const ask = async ({
+  const send = async ({
     token,
     call = 'Status',
     from = '127.0.0.1',
@@ -52,27 +52,27 @@ async function relayed(t: TestContext) {
     }
     const { status, body } = await relay.call(request)
     const text = Buffer.concat(await Array.fromAsync(body instanceof Uint8Array ? [body] : body)).toString()
-    return { status, said: JSON.parse(text) as { name?: string; code?: string; message?: string } }
+    return { status, body: JSON.parse(text) as { name?: string; code?: string; message?: string } }
   }
-  return { ask, r0, r1 }
+  return { ask: send, r0, r1 }
 }
 
 test('routes to this replica or the named member, and reports unreachable or unknown members', async (t) => {
-  const { ask } = await relayed(t)
-  assert.equal((await ask({ token: 'anna' })).said.name, 'r0')
-  assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r0' } })).said.name, 'r0')
+  const { ask: send } = await relayed(t)
+  assert.equal((await send({ token: 'anna' })).body.name, 'r0')
+  assert.equal((await send({ token: 'anna', fields: { 'skep-member': 'r0' } })).body.name, 'r0')
   // In this test r1 belongs to another cluster, so it rejects the token.
-  assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r1' } })).status, 401)
-  assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r2' } })).said.code, 'unavailable')
-  assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r9' } })).said.code, 'not_found')
+  assert.equal((await send({ token: 'anna', fields: { 'skep-member': 'r1' } })).status, 401)
+  assert.equal((await send({ token: 'anna', fields: { 'skep-member': 'r2' } })).body.code, 'unavailable')
+  assert.equal((await send({ token: 'anna', fields: { 'skep-member': 'r9' } })).body.code, 'not_found')
 })
 
 test("enforces the token's role and audits the original client address", async (t) => {
-  const { ask, r0 } = await relayed(t)
-  assert.equal((await ask({ token: 'anna', call: 'Stop' })).said.code, 'permission_denied')
-  assert.equal((await ask({ token: 'otto', call: 'Stop', from: '192.0.2.7', secure: true })).status, 200)
+  const { ask: send, r0 } = await relayed(t)
+  assert.equal((await send({ token: 'anna', call: 'Stop' })).body.code, 'permission_denied')
+  assert.equal((await send({ token: 'otto', call: 'Stop', from: '192.0.2.7', secure: true })).status, 200)
   assert.deepEqual(
-    r0.audits.filter(({ what }) => what === 'Stop').map(({ who, from }) => [who, from]),
+    r0.audits.filter(({ what }) => what === 'Stop').map(({ who: description, from }) => [description, from]),
     [
       ['anna', '127.0.0.1 via 127.0.0.1'],
       ['otto', '192.0.2.7 via 127.0.0.1'],
@@ -81,11 +81,11 @@ test("enforces the token's role and audits the original client address", async (
 })
 
 test('rejects remote plaintext calls, the root token, unknown tokens and cross-origin calls', async (t) => {
-  const { ask } = await relayed(t)
+  const { ask: send } = await relayed(t)
   const rejectionMessage = async (callOptions: CallOptions): Promise<string | undefined> => {
-    const { status, said } = await ask(callOptions)
+    const { status, body } = await send(callOptions)
     assert.ok(status >= 400)
-    return said.message
+    return body.message
   }
   assert.match((await rejectionMessage({ token: 'otto', from: '192.0.2.7' }))!, /requires HTTPS/)
   assert.match(
@@ -98,5 +98,5 @@ test('rejects remote plaintext calls, the root token, unknown tokens and cross-o
     (await rejectionMessage({ token: 'otto', fields: { origin: 'http://evil.example' } }))!,
     /cross-origin/,
   )
-  assert.equal((await ask({ token: 'otto', fields: { origin: 'http://tracker.example:8168' } })).status, 200)
+  assert.equal((await send({ token: 'otto', fields: { origin: 'http://tracker.example:8168' } })).status, 200)
 })

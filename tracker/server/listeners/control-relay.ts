@@ -8,7 +8,7 @@ import type { WatchedCertificate } from '@skep/cli/tls/certificates.ts'
 import { pinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
 import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
-import { ROOT, type Tokens } from '../../admin/auth/tokens.ts'
+import { ROOT_TOKEN_NAME, type Tokens } from '../../admin/auth/tokens.ts'
 import { addressText } from '../../frontend/http/common/address.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { type CallRequest, type CallResponse, errorCallResponse } from '../../frontend/rpc/service.ts'
@@ -26,25 +26,25 @@ const STREAMING_CONTENT_TYPES = /^application\/(connect\+|grpc-web)/
 
 type Member = { readonly name: string; readonly self: boolean; readonly controlAddress: string }
 
-export type RelayOptions = {
-  readonly tokens: Pick<Tokens, 'shown'>
+export type ControlRelayOptions = {
+  readonly tokens: Pick<Tokens, 'authenticate'>
   /** Returns a token's permission, and counts invalid tokens per address. */
   readonly rightOf: (authorization: string, address: string) => RpcPermission
   /** host:port of this replica's control API. */
-  readonly own: string
+  readonly localEndpoint: string
   readonly members: () => Promise<readonly Member[]>
   /** If set, members on other machines are called over TLS and must present this same certificate. */
   readonly certificate: Pick<WatchedCertificate, 'pem'> | null
 }
 
-export class Relay {
-  private readonly o: RelayOptions
+export class ControlRelay {
+  private readonly options: ControlRelayOptions
   private readonly plain = new Agent({ keepAlive: true, timeout: IDLE_MS })
   private readonly secure: Agent | null
   private inFlight = 0
 
-  constructor(options: RelayOptions) {
-    this.o = options
+  constructor(options: ControlRelayOptions) {
+    this.options = options
     const { certificate } = options
     this.secure =
       certificate === null
@@ -63,7 +63,7 @@ export class Relay {
         `the limit of ${MAX_CONCURRENT_CALLS} concurrent calls is reached; try again`,
       )
     const name = headerOf(request, MEMBER_HEADER)
-    const endpoint = name === '' ? this.o.own : await this.endpointOf(name)
+    const endpoint = name === '' ? this.options.localEndpoint : await this.endpointOf(name)
     if (typeof endpoint !== 'string') return endpoint
     this.inFlight++
     return await this.forward(endpoint, request, () => this.inFlight--)
@@ -86,9 +86,9 @@ export class Relay {
     if (origin !== '' && URL.parse(origin)?.host !== host)
       return denied('cross-origin requests to the control API are not allowed')
     const authorization = headerOf(request, 'authorization')
-    const shown = this.o.tokens.shown(parseBearerToken(authorization) ?? '')
-    if (shown === null) {
-      if (this.o.rightOf(authorization, address) === 'wrong again')
+    const token = this.options.tokens.authenticate(parseBearerToken(authorization) ?? '')
+    if (token === null) {
+      if (this.options.rightOf(authorization, address) === 'wrong again')
         return errorCallResponse(429, 'resource_exhausted', 'too many invalid tokens from your address')
       return errorCallResponse(
         401,
@@ -96,7 +96,7 @@ export class Relay {
         'a valid token is required; create one with skep ctl token add',
       )
     }
-    if (shown.caller.name === ROOT)
+    if (token.caller.name === ROOT_TOKEN_NAME)
       return denied(
         'tokens derived from the network key are not accepted here, because they have full access and never expire; create a personal token with skep ctl token add',
       )
@@ -105,10 +105,10 @@ export class Relay {
   }
 
   private async endpointOf(name: string): Promise<string | CallResponse> {
-    const members = await this.o.members().catch(() => [])
+    const members = await this.options.members().catch(() => [])
     const member = members.find((each) => each.name === name)
     if (member === undefined) return errorCallResponse(404, 'not_found', `there is no member named ${name}`)
-    if (member.self) return this.o.own
+    if (member.self) return this.options.localEndpoint
     if (member.controlAddress !== '') return member.controlAddress
     return errorCallResponse(
       503,

@@ -14,8 +14,8 @@ import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { startWebFrontEnd } from '../../frontend/ws/front-end.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
-import { Callers } from './api-auth.ts'
-import { Relay, type RelayOptions } from './control-relay.ts'
+import { ApiAuthenticator } from './api-auth.ts'
+import { ControlRelay, type ControlRelayOptions } from './control-relay.ts'
 import type { Tls } from './tls.ts'
 import { webUiFile } from './web-ui.ts'
 
@@ -37,12 +37,12 @@ type HttpPort = HttpFrontEnd & { warnings(): string[]; webCounters(): Record<str
 
 type ControlAccess = {
   readonly keys: WatchedKeys
-  readonly tokens: Pick<Tokens, 'shown'>
+  readonly tokens: Pick<Tokens, 'authenticate'>
   /** Port of the control API. */
   readonly port: number
 }
 
-export type Member = Awaited<ReturnType<RelayOptions['members']>>[number]
+export type Member = Awaited<ReturnType<ControlRelayOptions['members']>>[number]
 
 /** Creates the token permission check and the relay from the HTTP port to the control API of any member. */
 export function createControlRelay(
@@ -50,14 +50,14 @@ export function createControlRelay(
   { keys, tokens, port }: ControlAccess,
   members: () => Promise<readonly Member[]>,
 ) {
-  const callers = new Callers(keys, tokens)
+  const authenticator = new ApiAuthenticator(keys, tokens)
   const rightOf = (authorization: string, address: string): RpcPermission =>
-    callers.rightOf(authorization, address)
-  const relay = new Relay({
+    authenticator.rightOf(authorization, address)
+  const relay = new ControlRelay({
     ...{ tokens, rightOf, certificate: tls?.certificate ?? null, members },
-    own: endpointText({ host: reachable(controlHost), port }),
+    localEndpoint: endpointText({ host: localAddressOf(controlHost), port }),
   })
-  return { relay, rightOf, warnings: () => callers.warnings() }
+  return { relay, rightOf, warnings: () => authenticator.warnings() }
 }
 
 /** Starts the HTTP and WebSocket front ends. Rejects with the same errors as `startHttp`. */
@@ -99,4 +99,4 @@ export async function openHttp(
 }
 
 /** Returns the local address at which a server bound to `host` can be reached. */
-const reachable = (host: string): string => (host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host)
+const localAddressOf = (host: string): string => (host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host)

@@ -21,7 +21,7 @@ export type StartupServerOptions = {
   /** Port to listen on. 0 picks a free port, the same one on all hosts. */
   readonly port: number
   /** Returns a description of what startup is waiting for. */
-  readonly awaits: () => string
+  readonly pendingReason: () => string
   /** Called once the server is listening. */
   readonly opened: (port: number) => void
 }
@@ -62,7 +62,7 @@ const closed = (server: Server): Promise<void> =>
     server.closeAllConnections()
   })
 
-async function open({ hosts, port, awaits }: StartupServerOptions, servers: Server[]): Promise<void> {
+async function open({ hosts, port, pendingReason }: StartupServerOptions, servers: Server[]): Promise<void> {
   const handleRequest: RequestListener = (request, response) => {
     const alive = (request.url ?? '').replace(/\?.*$/, '') === '/livez'
     response.writeHead(alive ? 200 : 503, {
@@ -71,7 +71,7 @@ async function open({ hosts, port, awaits }: StartupServerOptions, servers: Serv
       Connection: 'close',
       ...(alive ? {} : { 'Retry-After': '5' }),
     })
-    response.end(request.method === 'HEAD' ? undefined : `${alive ? 'ok' : awaits()}\n`)
+    response.end(request.method === 'HEAD' ? undefined : `${alive ? 'ok' : pendingReason()}\n`)
   }
   for (const host of hosts) {
     const server = createServer(

@@ -3,28 +3,28 @@
 // the front ends are started separately.
 
 import type { Logger } from '@skep/cli/log.ts'
-import type { Setup } from '../../config/overrides.ts'
-import type { XdpOffer } from './xdp-engine.ts'
+import type { LiveConfig } from '../../config/overrides.ts'
+import type { XdpSetup } from './xdp-engine.ts'
 import { type OpenControlListener, openControlListener } from '../listeners/control-listener.ts'
 import { openDataDir } from './data-dir.ts'
 import { type OpenHealth, openHealth } from '../listeners/health.ts'
-import { hostsOf } from '../components.ts'
+import { listenHostsOf } from '../components.ts'
 import { openTls, type Tls } from '../listeners/tls.ts'
 
 export type RunOptions = {
-  readonly setup: Setup
+  readonly setup: LiveConfig
   readonly version: string
   readonly log: Logger
   /** Aborts a startup that is still waiting for other replicas. */
   readonly signal: AbortSignal
   /** AF_XDP setup for `--udp-engine xdp`. */
-  readonly xdp: XdpOffer | null
+  readonly xdp: XdpSetup | null
 }
 
 export type BaseServices = {
   readonly networkKey: Awaited<ReturnType<typeof openDataDir>>
   readonly tls: Tls | null
-  readonly door: OpenControlListener
+  readonly controlListener: OpenControlListener
   readonly health: OpenHealth
   close(): Promise<void>
 }
@@ -33,7 +33,7 @@ export type BaseServices = {
 export async function openBaseServices(options: RunOptions): Promise<BaseServices> {
   const { setup, version, log, signal } = options
   const { config, sources } = setup
-  const hosts = hostsOf(config, sources)
+  const hosts = listenHostsOf(config, sources)
   const stops: (() => unknown)[] = []
   const close = async (): Promise<void> => {
     for (const each of stops.splice(0).reverse()) await each()
@@ -47,19 +47,19 @@ export async function openBaseServices(options: RunOptions): Promise<BaseService
 
     // The control API starts early so that it can report what startup is waiting for. It closes late so that
     // it can respond to Stop.
-    const door = await openControlListener(setup, version, networkKey.watched, tls, log)
-    stops.push(() => door.close())
+    const controlListener = await openControlListener(setup, version, networkKey.watchedFiles, tls, log)
+    stops.push(() => controlListener.close())
 
     // Health probes have their own port and thread, so work on this thread cannot delay them.
     const health = await openHealth(config, sources, hosts, () => ({
-      live: door.live(),
-      ready: door.ready(),
+      live: controlListener.live(),
+      ready: controlListener.ready(),
     }))
     stops.push(health.close)
 
     const native = await import('../../native/release-memory.ts').catch(() => null)
     if (native !== null) stops.push(native.startMemoryTrimming())
-    return { networkKey, tls, door, health, close }
+    return { networkKey, tls, controlListener, health, close }
   } catch (error) {
     await close()
     throw error

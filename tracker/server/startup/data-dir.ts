@@ -3,14 +3,14 @@
 
 import type { Logger } from '@skep/cli/log.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import { prepareFolder } from '../../admin/keys/data-dir.ts'
+import { prepareDataDir } from '../../admin/keys/data-dir.ts'
 import { type NetworkKey, openNetworkKey, WatchedKeys } from '../../admin/keys/network-key.ts'
 import { keyWarnings } from '../../admin/keys/key-warnings.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
 
-type Opened = NetworkKey & {
+type OpenDataDir = NetworkKey & {
   /** The active network keys. They stay valid if their file becomes unreadable. */
-  readonly watched: WatchedKeys
+  readonly watchedFiles: WatchedKeys
   readonly warnings: readonly string[]
   stop(): void
 }
@@ -23,11 +23,11 @@ export async function openDataDir(
   { dataDir, networkKeyFile }: TrackerConfig,
   log: Logger,
   signal: AbortSignal,
-): Promise<Opened> {
-  const fixedFiles = prepareFolder(dataDir)
+): Promise<OpenDataDir> {
+  const fixedFiles = prepareDataDir(dataDir)
   if (fixedFiles > 0) log.info({ files: fixedFiles }, `${dataDir} was accessible to other users; restricted it to its owner`)
   const key = await openNetworkKey(dataDir, networkKeyFile, signal)
   if (key.keys.length === 0) throw new ReplicaFailed('stopped', 'stopped during startup')
-  const watched = new WatchedKeys(key)
-  return { ...key, watched, warnings: keyWarnings(key), stop: () => watched.stop() }
+  const watchedFiles = new WatchedKeys(key)
+  return { ...key, watchedFiles, warnings: keyWarnings(key), stop: () => watchedFiles.stop() }
 }

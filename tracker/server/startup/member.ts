@@ -8,18 +8,18 @@ import type { TrackerConfig } from '../../config/types.ts'
 import { openReplica, ReplicaFailed, type ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
 import type { OpenControlListener } from '../listeners/control-listener.ts'
-import { bootstrapSettingsOf, clusterOptionsOf, controlAddressOf, whileOpening } from '../components.ts'
+import { bootstrapSettingsOf, clusterOptionsOf, controlAddressOf, withStartupSignal } from '../components.ts'
 import { openPeersFile } from './peers-file.ts'
 import { openReplicaTls } from './replica-tls.ts'
 import { openStartupServer } from '../listeners/joining-server.ts'
 
-export type OpeningOptions = {
+export type MemberStartupOptions = {
   readonly config: TrackerConfig
   readonly hosts: readonly string[]
   readonly version: string
   readonly log: Logger
   readonly signal: AbortSignal
-  readonly door: OpenControlListener
+  readonly controlListener: OpenControlListener
   readonly control: SharedArrayBuffer
   readonly producers: readonly ProducerBuffers[]
   /** Message port to the WebSocket front end. */
@@ -33,33 +33,33 @@ export type OpeningOptions = {
  * configured one if that was 0. Rejects with ReplicaFailed or HttpOpenError.
  */
 export async function openMember(
-  options: OpeningOptions,
+  options: MemberStartupOptions,
 ): Promise<{ readonly replica: ReplicaHandle; readonly httpPort: number }> {
-  const { config, hosts, version, log, door, control, producers, relays } = options
-  const { keys } = door
+  const { config, hosts, version, log, controlListener, control, producers, relays } = options
+  const { keys } = controlListener
   const seedAddresses = await openPeersFile(config.peersFile, options.signal)
   if (seedAddresses !== null) door.watch(seedAddresses)
   const certificates = await openReplicaTls(config, options.signal)
-  if (certificates !== null) door.watch(certificates)
-  door.replicaTls = certificates
-  certificates?.follow(() => {
+  if (certificates !== null) controlListener.watch(certificates)
+  controlListener.replicaTls = certificates
+  certificates?.subscribe(() => {
     const until = new Date(certificates.expiresAt).toISOString()
     log.info({ until, authorities: certificates.authorities }, 'replica TLS certificate reloaded')
   })
   const startupServer = openStartupServer({
-    ...{ hosts, port: config.httpPort, awaits: () => door.awaits() },
-    opened: (http) => log.info({ http, control: door.port }, `waiting: ${door.awaits()}`),
+    ...{ hosts, port: config.httpPort, pendingReason: () => controlListener.pendingReason() },
+    opened: (http) => log.info({ http, control: controlListener.port }, `waiting: ${controlListener.pendingReason()}`),
   })
   const onStatus = (reason: string): void => {
-    door.note(reason)
+    controlListener.setPendingReason(reason)
     if (reason !== '') log.info(reason)
   }
-  const own = { version, controlAddress: controlAddressOf(config, door.port), onStatus }
+  const own = { version, controlAddress: controlAddressOf(config, controlListener.port), onStatus }
   const watched = { keys, seedAddresses, certificates }
   const cluster = clusterOptionsOf(config, keys.keys, seedAddresses?.value ?? null, certificates?.pem ?? null)
   const bootstrap = { birthSettings: bootstrapSettingsOf(config), control, producers, relays, cluster }
-  const until = AbortSignal.any([options.signal, door.ending])
-  const opening = whileOpening(until, (signal) =>
+  const until = AbortSignal.any([options.signal, controlListener.stopSignal])
+  const opening = withStartupSignal(until, (signal) =>
     openReplica({ ...config, ...bootstrap, ...own, ...watched, signal }),
   ).then((opened) => withAccessLists(opened, options.lists, until))
   let boundPort = 0
@@ -82,7 +82,7 @@ async function withAccessLists(
     throw error
   })
   try {
-    await Promise.race([lists.settle(replica, signal), failed])
+    await Promise.race([lists.applyAndWatch(replica, signal), failed])
     if (signal.aborted) throw new ReplicaFailed('stopped', 'stopped during startup')
     return replica
   } catch (error) {

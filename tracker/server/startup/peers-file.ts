@@ -12,9 +12,9 @@ const MAX_PEERS = 64
 const MAX_FILE_BYTES = 64 * 1024
 
 /** Returns the `host:port` addresses in the file. Throws an error that names the problem and its position. */
-export function readPeers(text: string, path: string): readonly string[] {
-  const fail = (what: string): never => {
-    throw new Error(`peers file ${path}: ${what}`)
+export function parsePeers(text: string, path: string): readonly string[] {
+  const fail = (problem: string): never => {
+    throw new Error(`peers file ${path}: ${problem}`)
   }
   let all: unknown
   try {
@@ -26,7 +26,7 @@ export function readPeers(text: string, path: string): readonly string[] {
   if (all.length === 0) return fail('the array is empty: at least one address is needed')
   if (all.length > MAX_PEERS) return fail(`the array has ${all.length} entries, but the limit is ${MAX_PEERS}`)
   const addresses = all.map((entry: unknown, i) =>
-    addressIn(entry, (what) => fail(`entry ${i + 1}: ${what}`)),
+    parseEntry(entry, (problem) => fail(`entry ${i + 1}: ${problem}`)),
   )
   const duplicate = addresses.findIndex((address, i) => addresses.indexOf(address) !== i)
   return duplicate < 0
@@ -34,22 +34,22 @@ export function readPeers(text: string, path: string): readonly string[] {
     : fail(`entry ${duplicate + 1}: ${addresses[duplicate]} is listed twice`)
 }
 
-function addressIn(entry: unknown, fail: (what: string) => never): string {
-  const shown = (value: unknown): string => JSON.stringify(value)?.slice(0, 80) ?? 'nothing'
+function parseEntry(entry: unknown, fail: (problem: string) => never): string {
+  const quote = (value: unknown): string => JSON.stringify(value)?.slice(0, 80) ?? 'nothing'
   if (typeof entry === 'string')
     return addressOf(entry) === null
-      ? fail(`${shown(entry)} is not a valid address: expected the host:port of a replica`)
+      ? fail(`${quote(entry)} is not a valid address: expected the host:port of a replica`)
       : entry
   if (typeof entry !== 'object' || entry === null || Array.isArray(entry))
-    return fail(`${shown(entry)} is neither "host:port" nor {"name": ..., "address": "host:port"}`)
+    return fail(`${quote(entry)} is neither "host:port" nor {"name": ..., "address": "host:port"}`)
   const { address, name, ...rest } = entry as Record<string, unknown>
   const unknownField = Object.keys(rest)[0]
   if (unknownField !== undefined)
-    return fail(`unknown field ${shown(unknownField)}: expected "name" or "address"`)
+    return fail(`unknown field ${quote(unknownField)}: expected "name" or "address"`)
   // The name is only documentation. Each replica reports its own name.
-  if (name !== undefined && typeof name !== 'string') return fail(`"name" must be a string, not ${shown(name)}`)
+  if (name !== undefined && typeof name !== 'string') return fail(`"name" must be a string, not ${quote(name)}`)
   if (typeof address !== 'string') return fail('"address" is required: the host:port of a replica')
-  return addressIn(address, fail)
+  return parseEntry(address, fail)
 }
 
 /**
@@ -64,7 +64,7 @@ export async function openPeersFile(
   const found = await new SettledFile(path, MAX_FILE_BYTES).readNow(signal)
   if (found.kind === 'fault') throw new ReplicaFailed('refused', `peers file ${path}: ${found.error}`)
   if (found.kind !== 'text') throw new ReplicaFailed('stopped', 'stopped during startup')
-  const parse = (text: string): readonly string[] => readPeers(text, path)
+  const parse = (text: string): readonly string[] => parsePeers(text, path)
   try {
     const value = parse(found.text)
     return new WatchedFile({

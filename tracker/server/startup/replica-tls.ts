@@ -25,7 +25,7 @@ export type OpenReplicaTls = {
   /** The reason why the current files could not be activated, or '' if they are active. */
   readonly error: string
   warnings(): string[]
-  follow(take: (pem: Pem) => void): void
+  subscribe(onChange: (pem: Pem) => void): void
   stop(): void
 }
 
@@ -39,22 +39,22 @@ export async function openReplicaTls(
   const identity = { name, host: addressOf(replicaAddressOf(config) ?? '')?.host ?? '' }
   const watched = await openCertificate({ cert, key, ca }, { signal })
   const errorOf = (pem: Pem): string => {
-    const fault = replicaCertificateError(pem, identity)
-    return fault === '' ? '' : `replica certificate ${cert}: ${fault}`
+    const error = replicaCertificateError(pem, identity)
+    return error === '' ? '' : `replica certificate ${cert}: ${error}`
   }
   let pem = watched.pem as Pem
-  let fault = errorOf(pem)
-  if (fault !== '') {
+  let error = errorOf(pem)
+  if (error !== '') {
     watched.stop()
-    throw new CertificateError(fault)
+    throw new CertificateError(error)
   }
   const listeners = new Set<(pem: Pem) => void>()
   watched.subscribe(({ pem: next }) => {
-    fault = errorOf(next as Pem)
+    error = errorOf(next as Pem)
     const same = next.cert === pem.cert && next.key === pem.key && next.ca === pem.ca
-    if (fault !== '' || same) return
+    if (error !== '' || same) return
     pem = next as Pem
-    for (const take of listeners) take(pem)
+    for (const onChange of listeners) onChange(pem)
   })
   return {
     get pem() {
@@ -67,13 +67,13 @@ export async function openReplicaTls(
       return certificatesIn(pem.ca).length
     },
     get error() {
-      return watched.error || fault
+      return watched.error || error
     },
     warnings: () => [
       ...watched.warnings(),
-      ...(fault === '' ? [] : [`${fault}; the previous certificate stays active`]),
+      ...(error === '' ? [] : [`${error}; the previous certificate stays active`]),
     ],
-    follow: (take) => void listeners.add(take),
+    subscribe: (onChange) => void listeners.add(onChange),
     stop: () => watched.stop(),
   }
 }

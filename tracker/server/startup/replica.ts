@@ -1,8 +1,8 @@
 // Composition root of a replica: starts its threads and servers, connects them, and stops them in reverse
 // order. If any part fails, the whole replica stops.
 
-import { accessFiles } from '../../admin/access/lists.ts'
-import { changesOf } from '../../admin/control/changes.ts'
+import { openAccessFiles } from '../../admin/access/lists.ts'
+import { createChanges } from '../../admin/control/changes.ts'
 import type { LifecycleRequest } from '../../admin/control/cluster.ts'
 import { redirectToLeader } from '../../admin/control/membership-handlers.ts'
 import { topOf } from '../../admin/control/top.ts'
@@ -15,9 +15,9 @@ import { monotonicMs, SERVING } from '../../threads/state.ts'
 import { startPeriodicBackups } from '../backups/periodic.ts'
 import {
   bootstrapWarnings,
-  hostsOf,
+  listenHostsOf,
   httpLimitsOf,
-  sharedMemoryOf,
+  allocateSharedMemory,
   udpOptionsOf,
   udpWarnings,
 } from '../components.ts'
@@ -27,7 +27,7 @@ import { type BaseServices, openBaseServices, type RunOptions } from './base-ser
 import { openMember, ownMemberNumber } from './member.ts'
 import { enterStandby, type StandbyReplica } from './standby.ts'
 
-export type Running = {
+export type RunningReplica = {
   readonly ports: UdpPorts & {
     readonly http: number
     readonly control: number
@@ -36,16 +36,16 @@ export type Running = {
   }
   /** The addresses that were actually bound. */
   readonly hosts: readonly string[]
-  readonly networkKey: { readonly path: string; readonly made: boolean }
+  readonly networkKey: { readonly path: string; readonly created: boolean }
   readonly warnings: readonly string[]
   /** Resolves with this replica's short ID (`--id`) as agreed by the cluster, or 0 if it is not known yet. */
-  number(): Promise<number>
+  memberNumber(): Promise<number>
   /** Returns the active cluster settings, which may differ from the options. */
   settings(): Settings
   /** Resolves once the replica serves announces. */
   readonly serving: Promise<void>
   /** Resolves with a lifecycle request received through the control API. */
-  readonly asked: Promise<LifecycleRequest>
+  readonly lifecycleRequested: Promise<LifecycleRequest>
   /** Returns why this replica was removed from its cluster, or '' while it is a member. */
   removed(): string
   /** Resolves with the error when any part fails. */
@@ -55,34 +55,34 @@ export type Running = {
    * Puts the replica in standby: stops everything except the control API, probes and web UI, so that it can
    * be restarted.
    */
-  rest(): Promise<StandbyReplica<Running>>
+  enterStandby(): Promise<StandbyReplica<RunningReplica>>
 }
 
 /**
  * Starts a replica. If a part fails to start, stops those already started and rejects. When restarting from
  * standby, the second argument holds the base services that are still running; they stay up on failure.
  */
-export async function run(options: RunOptions, existingBase: BaseServices | null = null): Promise<Running> {
+export async function run(options: RunOptions, existingBase: BaseServices | null = null): Promise<RunningReplica> {
   const base = existingBase ?? (await openBaseServices(options))
   const { setup, version, log, signal } = options
   const { config, sources } = setup
-  const hosts = hostsOf(config, sources)
-  const { door, health, networkKey, tls } = base
+  const hosts = listenHostsOf(config, sources)
+  const { controlListener, health, networkKey, tls } = base
   const stops: ((purge: boolean) => unknown)[] = []
   const stop = async (purge: boolean): Promise<void> => {
     for (const each of stops.splice(0).reverse()) await each(purge)
   }
   try {
-    const lists = await accessFiles(config, log, signal)
+    const lists = await openAccessFiles(config, log, signal)
     stops.push(lists.stop)
 
     // Memory shared by all threads: a few control words, and three ring buffers for each front end.
-    const { buffer, control, workers, main, relays, useDgram, close } = await sharedMemoryOf(config)
+    const { buffer, control, workers, main, relays, useDgram, close } = await allocateSharedMemory(config)
     stops.push(close)
 
     // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
     const producers = [...workers, main.producer, main.web]
-    const opening = { config, hosts, version, log, signal, door, control: buffer, producers, relays, lists }
+    const opening = { config, hosts, version, log, signal, controlListener, control: buffer, producers, relays, lists }
     const { replica, httpPort } = await openMember(opening)
     stops.push((purge) => replica.stop({ purge }))
     const store = new Store(replica.store)
@@ -97,49 +97,49 @@ export async function run(options: RunOptions, existingBase: BaseServices | null
     // Metrics, status, probes and the once-per-second tick.
     const warnings = [
       ...[networkKey, health].flatMap((part) => part.warnings),
-      ...udpWarnings(config, udp, options.xdp?.why),
+      ...udpWarnings(config, udp, options.xdp?.error),
       ...bootstrapWarnings(config, sources, store),
     ]
-    const saves = startPeriodicBackups(config, replica, () => control.state === SERVING, log)
-    stops.push(saves.stop)
+    const backups = startPeriodicBackups(config, replica, () => control.state === SERVING, log)
+    stops.push(backups.stop)
     const report = startReport({
-      ...{ config, version, store, control, replica, saves },
-      ...{ udp: udp.counters, floods: udp.floods },
-      controlApi: () => door.counts(),
-      ...{ log, warnings, certificates: () => door.certificates() },
-      drained: () => door.draining,
-      listFaults: lists.faults,
+      ...{ config, version, store, control, replica, backups },
+      ...{ udp: udp.counters, floodWarnings: udp.floodWarnings },
+      controlApi: () => controlListener.counts(),
+      ...{ log, warnings, certificates: () => controlListener.certificates() },
+      isDraining: () => controlListener.draining,
+      listErrors: lists.errors,
     })
     stops.push(report.stop)
 
     // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
     const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
-    const http = await openHttp({ ...config, ...shared, ...report.pages, ...limits, named }, door, replica)
-    report.countHttp(http, udp.ports.udp)
+    const http = await openHttp({ ...config, ...shared, ...report.handlers, ...limits, named }, controlListener, replica)
+    report.attachHttp(http, udp.ports.udp)
     stops.push(() => http.stop())
 
     // Enable the full control API.
-    const changes = changesOf(store, replica.propose, () => redirectToLeader(replica))
+    const changes = createChanges(store, replica.propose, () => redirectToLeader(replica))
     const top = () => topOf([...udp.talkers, talkers], named, monotonicMs())
     const { snapshot, backup } = replica
-    const reporting = { status: report.status, ...report.pages, live: report.live, top }
-    door.open({ ...reporting, changes, members: replica, replica, snapshot, save: backup })
+    const reporting = { status: report.status, ...report.handlers, live: report.live, top }
+    controlListener.attachMember({ ...reporting, changes, members: replica, replica, snapshot, streamBackup: streamBackup: backup })
 
     return {
-      ports: { ...udp.ports, http: http.port, control: door.port, health: health.port },
+      ports: { ...udp.ports, http: http.port, control: controlListener.port, health: health.port },
       hosts: http.hosts,
       networkKey,
       warnings,
       serving: replica.serving,
-      ...{ settings: () => store.settings, number: () => ownMemberNumber(replica) },
-      asked: door.asked,
+      ...{ settings: () => store.settings, memberNumber: () => ownMemberNumber(replica) },
+      lifecycleRequested: controlListener.lifecycleRequested,
       removed: replica.removed,
       failed: Promise.race([replica.failed, udp.failed, http.failed, health.failed]),
       stop: ({ purge }) => stop(purge).then(base.close),
-      rest: async () => {
-        const had = { ...(await replica.status()), udp: udp.ports.udp, http: http.port, hosts: http.hosts }
+      enterStandby: async () => {
+        const lastRun = { ...(await replica.status()), udp: udp.ports.udp, http: http.port, hosts: http.hosts }
         await stop(false)
-        return await enterStandby(base, options, had, () => run(options, base))
+        return await enterStandby(base, options, lastRun, () => run(options, base))
       },
     }
   } catch (error) {

@@ -32,7 +32,7 @@ type LastRunState = {
 
 /** A replica in standby. `T` is the type of a running replica. */
 export type StandbyReplica<T> = {
-  readonly asked: Promise<LifecycleRequest>
+  readonly lifecycleRequested: Promise<LifecycleRequest>
   /** Resolves if one of the remaining listeners fails. */
   readonly failed: Promise<Error>
   /** Starts the replica with the current configuration. On failure, rejects and stays in standby. */
@@ -46,23 +46,23 @@ export async function enterStandby<T>(
   lastRun: LastRunState,
   start: () => Promise<T>,
 ): Promise<StandbyReplica<T>> {
-  const { door, health } = baseServices
-  door.rest('')
+  const { controlListener, health } = baseServices
+  controlListener.enterStandby('')
   let standbyHttp = await openStandbyHttp(baseServices, options, lastRun)
   return {
-    get asked() {
-      return door.asked
+    get lifecycleRequested() {
+      return controlListener.lifecycleRequested
     },
     get failed() {
       return Promise.race([standbyHttp.failed, health.failed])
     },
     async start() {
       await standbyHttp.stop()
-      options.setup.settle(lastRun)
+      options.setup.pinPorts(lastRun)
       try {
         return await start()
       } catch (error) {
-        door.rest((error as Error).message)
+        controlListener.enterStandby((error as Error).message)
         standbyHttp = await openStandbyHttp(baseServices, options, lastRun)
         throw error
       }
@@ -76,27 +76,27 @@ export async function enterStandby<T>(
 
 /** Starts the standby HTTP server. Rejects with HttpOpenError. */
 async function openStandbyHttp(
-  { door, tls }: BaseServices,
+  { controlListener, tls }: BaseServices,
   { setup, version, log }: RunOptions,
   { members, http: port, hosts }: LastRunState,
 ): Promise<Pick<HttpFrontEnd, 'failed' | 'stop'>> {
   const { config } = setup
   const control = controlBuffer()
   new Control(control).setState(STOPPING)
-  const { relay, rightOf } = createControlRelay({ ...config, tls }, door, async () => members)
+  const { relay, rightOf } = createControlRelay({ ...config, tls }, controlListener, async () => members)
   const http = await startHttp({
     ...{ ...config, ...httpLimitsOf(config), hosts, port, udpPort: 0 },
     ...{ version, tls, control, rightOf },
     store: allocate(limitsFor(TABLE_BYTES, false), true),
     producer: producerBuffers(RING, RING),
     publish: async () => 'refused',
-    list: async () => errorCallResponse(503, 'unavailable', door.awaits()),
+    list: async () => errorCallResponse(503, 'unavailable', controlListener.pendingReason()),
     app: webUiFile,
     cluster: (request) => relay.call(request),
     stats: () => ({}),
     metricsText: async () => '',
-    ready: () => door.ready(),
-    live: () => door.live(),
+    ready: () => controlListener.ready(),
+    live: () => controlListener.live(),
     onError: (err) => log.error({ err }, 'an HTTP request failed'),
   })
   const stop = async (): Promise<void> => {

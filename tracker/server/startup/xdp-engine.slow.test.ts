@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { SKEP } from '@skep/testing/harness/skep.ts'
 import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
-import { ENDS, openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
+import { TEST_ADDRESSES, openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
 import { folder, LOCAL, skep } from '../launcher/process.case.ts'
 
 const UNPRIVILEGED_UID = 65534
@@ -34,17 +34,17 @@ const mayRun = (uid: number): boolean =>
   uid === 0 ||
   spawnSync('setpriv', [`--reuid=${uid}`, '--clear-groups', process.execPath, SKEP, '--version']).status === 0
 
-for (const [who, uid] of [
+for (const [description, uid] of [
   ['a non-root user with three capabilities', UNPRIVILEGED_UID],
   ['root', 0],
 ] as const)
-  test(`AF_XDP as ${who}: no thread keeps the capabilities, and kill -9 detaches the program`, {
+  test(`AF_XDP as ${description}: no thread keeps the capabilities, and kill -9 detaches the program`, {
     skip: atServer === undefined ? reason : !mayRun(uid) && 'readable-checkout: other users may not read it',
   }, async (t) => {
     const dataDir = folder(t)
     chownSync(dataDir, uid, uid)
     const networks = join(dataDir, 'networks')
-    writeFileSync(networks, `${ENDS.othersNetwork}\n`)
+    writeFileSync(networks, `${TEST_ADDRESSES.othersNetwork}\n`)
     const caps = `-all,${CAPABILITIES.map((capability) => `+${capability}`).join()}`
     const words = [
       ...['tracker', ...LOCAL.slice(1), '--host=0.0.0.0', `--udp-port=${PORT}`, '--allow-private-ips=on'],
@@ -82,7 +82,7 @@ for (const [who, uid] of [
       for (const [line, , set] of sets) assert.equal(BigInt(`0x${set}`) & BITS, 0n, `thread ${task}: ${line}`)
     }
 
-    const client = await UdpClient.open(ENDS.server, PORT)
+    const client = await UdpClient.open(TEST_ADDRESSES.server, PORT)
     t.after(() => client.close())
     const before = Number(await throughKernel())
     await client.connect()
@@ -96,7 +96,7 @@ for (const [who, uid] of [
 
     // The deny list reaches the XDP program without capabilities. Once it does, the kernel sees only one of
     // the two datagrams.
-    const denied = await UdpClient.open(ENDS.server, PORT, ENDS.other)
+    const denied = await UdpClient.open(TEST_ADDRESSES.server, PORT, TEST_ADDRESSES.other)
     t.after(() => denied.close())
     for (let seen = 2; seen > 1; ) {
       const earlier = Number(await throughKernel())

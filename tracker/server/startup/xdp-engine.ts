@@ -7,14 +7,14 @@ import type { TrackerConfig } from '../../config/types.ts'
 import type { XdpAttachment } from '../../frontend/udp/xdp/attach.ts'
 
 /** An attached AF_XDP interface that can be taken once. */
-export class XdpOffer {
+export class XdpSetup {
   /** Why AF_XDP is unavailable. */
-  why: string
-  private place: XdpAttachment | null
+  error: string
+  private attachment: XdpAttachment | null
 
-  constructor(place: XdpAttachment | null, why: string) {
-    this.place = place
-    this.why = why
+  constructor(attachment: XdpAttachment | null, error: string) {
+    this.attachment = attachment
+    this.error = error
   }
 
   /**
@@ -22,31 +22,31 @@ export class XdpOffer {
    * reopening them would need the dropped capabilities.
    */
   take(): XdpAttachment | null {
-    const { place } = this
-    this.place = null
-    if (place !== null) this.why = 'the replica was restarted from standby, and only a new process has the required capabilities'
-    return place
+    const { attachment } = this
+    this.attachment = null
+    if (attachment !== null) this.error = 'the replica was restarted from standby, and only a new process has the required capabilities'
+    return attachment
   }
 }
 
 /** Returns the AF_XDP offer, or null if AF_XDP was not requested. May replace this process with exec. */
-export async function offerXdp(
+export async function setUpXdp(
   config: TrackerConfig,
   file: string | null,
   signal: AbortSignal,
-): Promise<XdpOffer | null> {
+): Promise<XdpSetup | null> {
   if (config.udpEngine !== 'xdp') return null
   try {
     const { becomeWithout, handedPlace } = await import('../../frontend/udp/xdp/capabilities.ts')
-    const place = handedPlace(process.env)
-    if (place !== null) return new XdpOffer(place, '')
+    const attachment = handedPlace(process.env)
+    if (attachment !== null) return new XdpSetup(attachment, '')
     if (process.connected) throw new Error('the process cannot re-execute itself, because its parent is connected through an IPC channel')
     if (file !== null && !statSync(file).isFile()) throw new Error(`${file} is not a regular file, so it cannot be read again after the process re-executes itself`)
     // Restore the user's umask, which the re-executed process reads before it sets its own.
-    const ours = process.umask(usersUmask)
-    await becomeWithout(config.udpInterface!, config.udpPort, signal).finally(() => process.umask(ours))
+    const previousUmask = process.umask(usersUmask)
+    await becomeWithout(config.udpInterface!, config.udpPort, signal).finally(() => process.umask(previousUmask))
     return null
   } catch (error) {
-    return new XdpOffer(null, (error as Error).message)
+    return new XdpSetup(null, (error as Error).message)
   }
 }

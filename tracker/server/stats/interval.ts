@@ -16,7 +16,7 @@ export type IntervalState = {
    */
   readonly rate: number
   /** The interval that the currently announcing peers were given, smoothed over its own length. */
-  readonly heldSeconds: number
+  readonly assignedSeconds: number
   /** The interval to return now. */
   readonly seconds: number
 }
@@ -26,7 +26,7 @@ const MAX_CHANGE_PER_SECOND = 0.002
 
 export const startInterval = (limits: IntervalLimits): IntervalState => ({
   rate: 0,
-  heldSeconds: limits.intervalSeconds,
+  assignedSeconds: limits.intervalSeconds,
   seconds: limits.intervalSeconds,
 })
 
@@ -42,12 +42,12 @@ export function nextInterval(
   limits: IntervalLimits,
 ): IntervalState {
   if (elapsedSeconds <= 0) return state
-  const follow = (from: number, to: number, over: number): number =>
-    to + (from - to) * Math.exp(-elapsedSeconds / over)
-  const rate = follow(state.rate, responses / elapsedSeconds, state.heldSeconds)
-  const heldSeconds = follow(state.heldSeconds, state.seconds, state.heldSeconds)
+  const smooth = (from: number, to: number, windowSeconds: number): number =>
+    to + (from - to) * Math.exp(-elapsedSeconds / windowSeconds)
+  const rate = smooth(state.rate, responses / elapsedSeconds, state.assignedSeconds)
+  const assignedSeconds = smooth(state.assignedSeconds, state.seconds, state.assignedSeconds)
   const desired = clamp(
-    (rate * heldSeconds) / limits.targetResponseRate,
+    (rate * assignedSeconds) / limits.targetResponseRate,
     limits.intervalSeconds,
     limits.intervalMaxSeconds,
   )
@@ -57,7 +57,7 @@ export function nextInterval(
     limits.intervalSeconds,
     limits.intervalMaxSeconds,
   )
-  return { rate, heldSeconds, seconds }
+  return { rate, assignedSeconds, seconds }
 }
 
 const clamp = (value: number, min: number, max: number): number => Math.min(max, Math.max(min, value))

@@ -15,11 +15,11 @@ import {
   EVENTS,
   METRICS,
   type MetricSources,
-  type ReplicaFigures,
+  type ReplicaStats,
   snakeCase,
 } from './metrics.ts'
 
-const REPLICA: ReplicaFigures = {
+const REPLICA: ReplicaStats = {
   role: 'leader',
   term: 3,
   members: 5,
@@ -38,7 +38,7 @@ const REPLICA: ReplicaFigures = {
   serving: true,
 }
 
-const sources = (replica: () => Promise<ReplicaFigures>): MetricSources => ({
+const sources = (replica: () => Promise<ReplicaStats>): MetricSources => ({
   version: '1.2.3',
   intervalSeconds: () => 1800,
   table: () => ({
@@ -56,11 +56,11 @@ const sources = (replica: () => Promise<ReplicaFigures>): MetricSources => ({
   udp: () => ({ ...sumCounters([]), badConnectionId: 5, pendingNow: 6 }),
   http: () => ({ ...httpCounts(), announces: 7, connectionsNow: 8, pendingNow: 0, waitingNow: 9 }),
   web: () => ({ ...webCounts(), offers: 13, socketsNow: 14 }),
-  controlApi: () => ({ ...controlCounts(), wrongTokens: 2 }),
+  controlApi: () => ({ ...controlCounts(), invalidTokens: 2 }),
   certificates: () => ({ public: { expiresAt: 1_800_000_000_000, error: 'truncated file' } }),
   lostLines: () => 11,
-  listFaults: () => ({ allow: '', deny: 'no such file' }),
-  saves: () => ({ ageSeconds: 90, bytes: 4096, failures: 2 }),
+  listErrors: () => ({ allow: '', deny: 'no such file' }),
+  backups: () => ({ ageSeconds: 90, bytes: 4096, failures: 2 }),
   replica,
 })
 

@@ -13,7 +13,7 @@ import { COUNTERS } from '../../swarm/table/layout.ts'
 import type { BackupStats } from '../backups/periodic.ts'
 
 /** The replica's state, as last reported by its thread. */
-export type ReplicaFigures = {
+export type ReplicaStats = {
   readonly role: string
   readonly term: number
   readonly members: number
@@ -37,7 +37,7 @@ export type ReplicaFigures = {
   readonly serving: boolean
 }
 
-export type TableFigures = {
+export type TableStats = {
   readonly torrents: number
   /** Number of torrents that had leechers but no seeder in the last table scan. */
   readonly unseededTorrents: number
@@ -62,36 +62,36 @@ export type CertificateFigures = { readonly expiresAt: number; readonly error: s
 export type MetricSources = {
   readonly version: string
   readonly intervalSeconds: () => number
-  readonly table: () => TableFigures
+  readonly table: () => TableStats
   readonly udp: () => Record<string, number>
   readonly http: () => Record<string, number>
   readonly web: () => Record<string, number>
   readonly controlApi: () => Record<string, number>
-  readonly certificates: () => Readonly<Record<string, CertificateFigures>>
+  readonly certificates: () => Readonly<Record<string, CertificateState>>
   /** Returns the number of log lines that could not be written since startup. */
   readonly lostLines: () => number
   /** Returns each list file's load error by list, or '' if it loaded. */
-  readonly listFaults: () => Readonly<Record<string, string>>
+  readonly listErrors: () => Readonly<Record<string, string>>
   /** Returns statistics of the periodic backups (`--backup-dir`), or null if they are disabled. */
-  readonly saves: () => BackupStats | null
+  readonly backups: () => BackupStats | null
   /** Rejects if the replica thread does not respond. Its metrics are then omitted. */
-  readonly replica: () => Promise<ReplicaFigures>
+  readonly replica: () => Promise<ReplicaStats>
 }
 
-type Figures = {
+type MetricValues = {
   readonly version: string
   readonly intervalSeconds: number
   readonly uptimeSeconds: number
-  readonly table: TableFigures
+  readonly table: TableStats
   readonly udp: Record<string, number>
   readonly http: Record<string, number>
   readonly web: Record<string, number>
   readonly controlApi: Record<string, number>
-  readonly certificates: Readonly<Record<string, CertificateFigures>>
+  readonly certificates: Readonly<Record<string, CertificateState>>
   readonly lostLines: number
-  readonly listFaults: Readonly<Record<string, string>>
-  readonly saves: BackupStats | null
-  readonly replica: ReplicaFigures | null
+  readonly listErrors: Readonly<Record<string, string>>
+  readonly backups: BackupStats | null
+  readonly replica: ReplicaStats | null
   readonly memory: NodeJS.MemoryUsage
   /**
    * The main thread's event loop delay since the last scrape, in seconds: median, 99th percentile and
@@ -109,7 +109,7 @@ export type Metric = {
   /** Name of the metric's only label, if it has one. */
   readonly label?: string
   /** Returns the value, or the values by label. Null omits the metric. */
-  readonly read: (figures: Figures) => number | Readonly<Record<string, number>> | null
+  readonly read: (values: MetricValues) => number | Readonly<Record<string, number>> | null
 }
 
 export const ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as const
@@ -135,8 +135,8 @@ const events = (counts: Record<string, number>): Record<string, number> =>
       .map(([name, value]) => [snakeCase(name), value]),
   )
 
-const ofEach = ({ udp, http, web }: Figures, what: string): Record<string, number> => ({
-  ...{ udp: udp[what] ?? 0, http: http[what] ?? 0, websocket: web[what] ?? 0 },
+const byProtocol = ({ udp, http, web }: MetricValues, counterName: string): Record<string, number> => ({
+  ...{ udp: udp[counterName] ?? 0, http: http[counterName] ?? 0, websocket: web[counterName] ?? 0 },
 })
 
 const gauge = (name: string, help: string, read: Metric['read'], label?: string): Metric =>
@@ -146,12 +146,12 @@ const counter = (name: string, help: string, read: Metric['read'], label?: strin
   kind: 'counter',
 })
 const ofReplica =
-  (read: (replica: ReplicaFigures) => number): Metric['read'] =>
+  (read: (replica: ReplicaStats) => number): Metric['read'] =>
   ({ replica }) =>
     replica === null ? null : read(replica)
 
 const ofCertificates =
-  (read: (certificate: CertificateFigures) => number): Metric['read'] =>
+  (read: (certificate: CertificateState) => number): Metric['read'] =>
   ({ certificates }) =>
     Object.fromEntries(Object.entries(certificates).map(([use, certificate]) => [use, read(certificate)]))
 
@@ -217,13 +217,13 @@ export const METRICS: readonly Metric[] = [
   gauge(
     'skep_pending_requests',
     'Announces whose change waits to be committed',
-    (f) => ofEach(f, 'pendingNow'),
+    (f) => byProtocol(f, 'pendingNow'),
     'protocol',
   ),
   gauge(
     'skep_waiting_requests',
     'Requests that wait for a leader',
-    (f) => ofEach(f, 'waitingNow'),
+    (f) => byProtocol(f, 'waitingNow'),
     'protocol',
   ),
   gauge(
@@ -327,16 +327,16 @@ export const METRICS: readonly Metric[] = [
     'skep_access_list_error',
     '1 while a list file is unusable and the previous list stays active',
     (f) =>
-      Object.fromEntries(Object.entries(f.listFaults).map(([list, fault]) => [list, Number(fault !== '')])),
+      Object.fromEntries(Object.entries(f.listErrors).map(([list, error]) => [list, Number(error !== '')])),
     'list',
   ),
   gauge(
     'skep_backup_age_seconds',
     'Age of the newest backup in --backup-dir; absent if there is none',
-    (f) => f.saves?.ageSeconds ?? null,
+    (f) => f.backups?.ageSeconds ?? null,
   ),
-  gauge('skep_backup_bytes', 'Size of the newest backup', (f) => f.saves?.bytes ?? null),
-  counter('skep_backup_failures_total', 'Periodic backups that failed', (f) => f.saves?.failures ?? null),
+  gauge('skep_backup_bytes', 'Size of the newest backup', (f) => f.backups?.bytes ?? null),
+  counter('skep_backup_failures_total', 'Periodic backups that failed', (f) => f.backups?.failures ?? null),
   counter(
     'skep_lost_log_lines_total',
     'Log lines dropped because the reader was gone or slow, or the disk was full',
@@ -372,7 +372,7 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
   return {
     async text() {
       const replica = await sources.replica().catch(() => null)
-      const figures: Figures = {
+      const values: MetricValues = {
         version: sources.version,
         intervalSeconds: sources.intervalSeconds(),
         uptimeSeconds: Math.round(process.uptime()),
@@ -383,8 +383,8 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
         controlApi: sources.controlApi(),
         certificates: sources.certificates(),
         lostLines: sources.lostLines(),
-        listFaults: sources.listFaults(),
-        saves: sources.saves(),
+        listErrors: sources.listErrors(),
+        backups: sources.backups(),
         replica,
         memory: process.memoryUsage(),
         delay: {
@@ -394,7 +394,7 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
         },
       }
       delay.reset()
-      for (const { metric, instrument } of instruments) fill(metric, instrument, figures)
+      for (const { metric, instrument } of instruments) fill(metric, instrument, values)
       return registry.metrics()
     },
     stop() {
@@ -407,8 +407,8 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
 const seconds = (nanoseconds: number): number =>
   Number.isFinite(nanoseconds) ? Math.max(0, nanoseconds / 1e9 - 0.02) : 0
 
-function fill(metric: Metric, instrument: Counter | Gauge, figures: Figures): void {
-  const value = metric.read(figures)
+function fill(metric: Metric, instrument: Counter | Gauge, values: MetricValues): void {
+  const value = metric.read(values)
   instrument.reset()
   if (value === null) {
     if (metric.label === undefined) instrument.remove()

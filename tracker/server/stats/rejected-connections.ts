@@ -11,25 +11,25 @@ const WARNING_TTL_MS = 60_000
 const LOG_INTERVAL_MS = 60_000
 
 /** Returns a warning for each recently rejected connection. */
-export const refusedTexts = ({ rejectedConnections, networkKey }: ReplicaStatus): string[] =>
+export const rejectedConnectionWarnings = ({ rejectedConnections, networkKey }: ReplicaStatus): string[] =>
   rejectedConnections
     .filter(({ atMs }) => monotonicMs() - atMs < WARNING_TTL_MS)
-    .map((dial) => refusedText(dial, networkKey))
+    .map((dial) => describeRejection(dial, networkKey))
 
-const refusedText = (dial: RejectedConnectionRecord, own: string): string => {
+const describeRejection = (dial: RejectedConnectionRecord, ownKeyName: string): string => {
   const { from, name, message, wrongKey, outgoing } = dial
-  const who = name === '' ? from : outgoing ? `${name} at ${from}` : `${from} (reported name ${name})`
-  if (!wrongKey) return outgoing ? `cannot connect to ${who}: ${message}` : `rejected a connection from ${from}: ${message}`
+  const description = name === '' ? from : outgoing ? `${name} at ${from}` : `${from} (reported name ${name})`
+  if (!wrongKey) return outgoing ? `cannot connect to ${description}: ${message}` : `rejected a connection from ${from}: ${message}`
   if (outgoing)
-    return `${who} has a different network key than this replica (${own}); give both the same --network-key-file`
-  const shown = dial.key === '' || dial.key === own ? '' : ` (${dial.key}, expected ${own})`
+    return `${description} has a different network key than this replica (${ownKeyName}); give both the same --network-key-file`
+  const keyNames = dial.key === '' || dial.key === ownKeyName ? '' : ` (${dial.key}, expected ${ownKeyName})`
   return (
-    `rejected a connection from ${who}: wrong network key${shown}, ${times(dial)}. If it belongs to this cluster, give it ` +
+    `rejected a connection from ${description}: wrong network key${keyNames}, ${formatAttempts(dial)}. If it belongs to this cluster, give it ` +
     "the same --network-key-file; otherwise remove this replica's address from its options"
   )
 }
 
-const times = ({ count, sinceMs }: RejectedConnectionRecord): string => {
+const formatAttempts = ({ count, sinceMs }: RejectedConnectionRecord): string => {
   const seconds = Math.round((monotonicMs() - sinceMs) / 1000)
   if (count === 1) return 'once'
   return `${count} times in ${seconds < 120 ? `${seconds} s` : `${Math.round(seconds / 60)} min`}`
@@ -43,17 +43,17 @@ export function rejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => v
   const logged = new Set<string>()
   let loggedMs = Number.NEGATIVE_INFINITY
   return ({ rejectedConnections, networkKey }) => {
-    const known = rejectedConnections
+    const rejected = rejectedConnections
       .filter((dial) => dial.wrongKey || dial.certificate)
-      .map((dial) => ({ dial, who: whoIs(dial) }))
+      .map((dial) => ({ dial, who: dialKeyOf(dial) }))
     // Forget replicas that the transport no longer lists.
-    for (const who of logged) if (!known.some((k) => k.who === who)) logged.delete(who)
-    const next = known.find(({ who }) => !logged.has(who))
+    for (const description of logged) if (!rejected.some((k) => k.who === description)) logged.delete(description)
+    const next = rejected.find(({ who: description }) => !logged.has(description))
     if (next === undefined || monotonicMs() < loggedMs + LOG_INTERVAL_MS) return
     loggedMs = monotonicMs()
     logged.add(next.who)
-    log.warn(refusedText(next.dial, networkKey))
+    log.warn(describeRejection(next.dial, networkKey))
   }
 }
 
-const whoIs = ({ from, name, key, outgoing }: RejectedConnectionRecord): string => `${from} ${name} ${key} ${outgoing}`
+const dialKeyOf = ({ from, name, key, outgoing }: RejectedConnectionRecord): string => `${from} ${name} ${key} ${outgoing}`

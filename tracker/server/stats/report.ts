@@ -9,17 +9,17 @@ import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { Control } from '../../threads/state.ts'
 import type { PeriodicBackups } from '../backups/periodic.ts'
-import { type CertificateFigures, createMetrics } from './metrics.ts'
+import { type CertificateState, createMetrics } from './metrics.ts'
 import {
   metricSourcesOf,
-  refusalsOf,
+  rejectionCountOf,
   responseCountOf,
   type StatsSources,
   statsOf,
   statusMessageOf,
 } from './stats.ts'
 import { createPeerTotals } from './table-scan.ts'
-import { startPulse } from './tick.ts'
+import { startTicker } from './tick.ts'
 
 /** The ports and addresses on which announces are accepted. */
 type Ports = { readonly udpPort: number; readonly httpPort: number; readonly hosts: string[] }
@@ -41,23 +41,23 @@ export type ReportOptions = {
   readonly replica: ReplicaHandle
   readonly udp: Counts
   /** Returns warnings about flooding networks. They are shown only in the authenticated status. */
-  readonly floods: () => string[]
+  readonly floodWarnings: () => string[]
   /** Returns the control API server's counters. */
   readonly controlApi: Counts
   /** Returns the active certificates by use. */
-  readonly certificates: () => Readonly<Record<string, CertificateFigures>>
+  readonly certificates: () => Readonly<Record<string, CertificateState>>
   readonly log: Logger
   readonly warnings: readonly string[]
   /** True if the replica is draining. */
-  readonly drained: () => boolean
+  readonly isDraining: () => boolean
   /** Returns each list file's load error by list, or '' if it loaded. */
-  readonly listFaults: () => Readonly<Record<string, string>>
-  readonly saves: Pick<PeriodicBackups, 'figures' | 'fault'>
+  readonly listErrors: () => Readonly<Record<string, string>>
+  readonly backups: Pick<PeriodicBackups, 'stats' | 'error'>
 }
 
 export type Report = {
   /** Handlers for the HTTP front end's status endpoints. */
-  readonly pages: {
+  readonly handlers: {
     readonly stats: () => Promise<object>
     readonly metricsText: () => Promise<string>
     readonly ready: () => Probe
@@ -67,7 +67,7 @@ export type Report = {
   readonly status: () => Promise<StatusMessage>
   readonly live: () => Probe
   /** Registers the HTTP front end, which starts after the report is created. */
-  countHttp(http: HttpPart, udpPort: number): void
+  attachHttp(http: HttpPart, udpPort: number): void
   stop(): void
 }
 
@@ -78,45 +78,45 @@ export function startReport(options: ReportOptions): Report {
   let httpWarnings = (): readonly string[] => []
   let ports: Ports = { udpPort: 0, httpPort: 0, hosts: [] }
   const counts = { udp, http: () => httpCounts(), web: () => webCounts() }
-  const census = createPeerTotals(store)
-  const pulse = startPulse({
+  const peerTotals = createPeerTotals(store)
+  const ticker = startTicker({
     ...config,
     ...options,
-    census,
-    refusals: () => refusalsOf(counts),
-    answers: () => responseCountOf(counts),
+    peerTotals,
+    rejectionCount: () => rejectionCountOf(counts),
+    responseCount: () => responseCountOf(counts),
   })
   const { status } = options.replica
   const sources: StatsSources = {
     ...config,
     ...options,
     ...counts,
-    census,
-    floods: () => [...options.floods(), ...httpWarnings()],
+    peerTotals,
+    floodWarnings: () => [...options.floodWarnings(), ...httpWarnings()],
     status,
-    rate: pulse.rate,
-    ready: pulse.ready,
+    rate: ticker.rate,
+    ready: ticker.ready,
   }
   const metrics = createMetrics(metricSourcesOf(sources))
   const httpsOnly = config.tls === 'required' && 'public' in options.certificates()
   return {
-    pages: {
+    handlers: {
       stats: () => statsOf(sources),
       metricsText: metrics.text,
-      ready: pulse.ready,
-      live: pulse.live,
+      ready: ticker.ready,
+      live: ticker.live,
       onError: (err) => log.error({ err }, 'an HTTP request failed'),
     },
     status: async () => ({ ...(await statusMessageOf(sources)), ...ports, httpsOnly }),
-    live: pulse.live,
-    countHttp(http, udpPort) {
+    live: ticker.live,
+    attachHttp(http, udpPort) {
       httpCounts = () => http.counters()
       webCounts = () => http.webCounters()
       httpWarnings = () => http.warnings()
       ports = { udpPort, httpPort: http.port, hosts: [...http.hosts] }
     },
     stop() {
-      pulse.stop()
+      ticker.stop()
       metrics.stop()
     },
   }

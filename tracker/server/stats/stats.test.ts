@@ -14,7 +14,7 @@ import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { createPeerTotals } from './table-scan.ts'
-import { ID_KEY_MS, idKeyIsOld, readyForMs } from './tick.ts'
+import { ID_KEY_MAX_AGE_MS, isIdKeyExpired, readyGraceMsOf } from './tick.ts'
 
 function world() {
   const limits = limitsFor(16 * 1024 * 1024, false)
@@ -46,10 +46,10 @@ test('a replica stays ready through an election, but becomes unready sooner when
     self,
     ...ago.map((msSinceContact) => ({ self: false, msSinceContact })),
   ]
-  assert.equal(readyForMs(heard(9000, 400), 1000), 10_000)
-  assert.equal(readyForMs(heard(4000, null), 1000), 3000)
-  assert.equal(readyForMs(heard(4000, 4000), 2000), 10_000, 'a longer heartbeat interval tolerates longer silence')
-  assert.equal(readyForMs([self], 1000), 10_000, 'a single replica is never partitioned')
+  assert.equal(readyGraceMsOf(heard(9000, 400), 1000), 10_000)
+  assert.equal(readyGraceMsOf(heard(4000, null), 1000), 3000)
+  assert.equal(readyGraceMsOf(heard(4000, 4000), 2000), 10_000, 'a longer heartbeat interval tolerates longer silence')
+  assert.equal(readyGraceMsOf([self], 1000), 10_000, 'a single replica is never partitioned')
 })
 
 test('the table scan counts seeders, leechers and torrents without a seeder', () => {
@@ -63,9 +63,9 @@ test('the table scan counts seeders, leechers and torrents without a seeder', ()
       log.table.put(words, 0)
     }
   assert.equal(store.torrentCount, 300)
-  const census = createPeerTotals(store)
-  census.step()
-  assert.deepEqual([census.seeders, census.leechers, census.unseededTorrents], [290, 610, 10])
+  const peerTotals = createPeerTotals(store)
+  peerTotals.step()
+  assert.deepEqual([peerTotals.seeders, peerTotals.leechers, peerTotals.unseededTorrents], [290, 610, 10])
 })
 
 test('warns when the log overrides an explicit option, but not a default', () => {
@@ -82,7 +82,7 @@ test('warns when the log overrides an explicit option, but not a default', () =>
 test('a small receive buffer produces a warning with a fix', () => {
   const { config: defaults } = config()
   const udp = {
-    xdp: { queues: 0, faults: [] },
+    xdp: { queues: 0, errors: [] },
     receiveBufferBytes: [defaults.udpReceiveBufferBytes],
     ports: { proxiedUdp: defaults.proxiedUdpPort },
   }
@@ -100,9 +100,9 @@ test('a small receive buffer produces a warning with a fix', () => {
 
 test('the connection ID key expires after a day of cluster time, and renewal resets its age', () => {
   const { store, log } = world()
-  assert.equal(idKeyIsOld(store), false)
-  for (let ms = 0; ms <= ID_KEY_MS; ms += MAX_STEP_MS) log.apply(batchEntry(ms, []))
-  assert.equal(idKeyIsOld(store), true)
+  assert.equal(isIdKeyExpired(store), false)
+  for (let ms = 0; ms <= ID_KEY_MAX_AGE_MS; ms += MAX_STEP_MS) log.apply(batchEntry(ms, []))
+  assert.equal(isIdKeyExpired(store), true)
   log.apply(idKeyEntry([3, 4]))
-  assert.equal(idKeyIsOld(store), false)
+  assert.equal(isIdKeyExpired(store), false)
 })

@@ -20,8 +20,8 @@ import { PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
 import { type Control, monotonicMs, SERVING, STARTING, STOPPING } from '../../threads/state.ts'
 import type { PeerTotals } from './table-scan.ts'
-import type { CertificateFigures, MetricSources, ReplicaFigures, TableFigures } from './metrics.ts'
-import { refusedTexts } from './rejected-connections.ts'
+import type { CertificateState, MetricSources, ReplicaStats, TableStats } from './metrics.ts'
+import { rejectedConnectionWarnings } from './rejected-connections.ts'
 
 export type StatsSources = {
   readonly name: string
@@ -29,7 +29,7 @@ export type StatsSources = {
   readonly dataDir: string
   readonly store: Store
   readonly control: Control
-  readonly census: PeerTotals
+  readonly peerTotals: PeerTotals
   readonly status: () => Promise<ReplicaStatus>
   readonly udp: () => Readonly<Record<string, number>>
   readonly http: () => Readonly<Record<string, number>>
@@ -37,40 +37,40 @@ export type StatsSources = {
   readonly web: () => Readonly<Record<string, number>>
   readonly controlApi: () => Readonly<Record<string, number>>
   /** Returns the active certificates by use. */
-  readonly certificates: () => Readonly<Record<string, CertificateFigures>>
+  readonly certificates: () => Readonly<Record<string, CertificateState>>
   /** Returns the result of the readiness probe. */
   readonly ready: () => { readonly ok: boolean; readonly reason: string }
   /** Returns smoothed responses per second. */
   readonly rate: () => number
   readonly warnings: readonly string[]
   /** Returns each list file's load error by list, or '' if it loaded. */
-  readonly listFaults: () => Readonly<Record<string, string>>
+  readonly listErrors: () => Readonly<Record<string, string>>
   /** State of the periodic backups (`--backup-dir`). */
-  readonly saves: Pick<PeriodicBackups, 'figures' | 'fault'>
+  readonly backups: Pick<PeriodicBackups, 'stats' | 'error'>
   /** Returns warnings about flooding networks. They appear only in Status, which requires a token. */
-  readonly floods: () => string[]
+  readonly floodWarnings: () => string[]
 }
 
 /** Returns the number of responses since startup, across all front ends. */
-export const responseCountOf = (sources: Counted): number =>
+export const responseCountOf = (sources: CounterSources): number =>
   (sources.udp().responses ?? 0) + (sources.http().responses ?? 0) + (sources.web().responses ?? 0)
 
-type Counted = Pick<StatsSources, 'udp' | 'http' | 'web'>
+type CounterSources = Pick<StatsSources, 'udp' | 'http' | 'web'>
 
-const announcesOf = (sources: Counted): number =>
+const announcesOf = (sources: CounterSources): number =>
   (sources.udp().announces ?? 0) + (sources.http().announces ?? 0) + (sources.web().announces ?? 0)
 
 /** Returns the number of announces from non-public addresses: private, loopback, link-local or unroutable. */
-const privateOf = (sources: Counted): number =>
+const privateAnnouncesOf = (sources: CounterSources): number =>
   (sources.udp().privateAnnounces ?? 0) + (sources.http().privateAnnounces ?? 0)
 
 /** Returns the number of announces rejected for their source address. */
-export const refusalsOf = (sources: Counted): number =>
+export const rejectionCountOf = (sources: CounterSources): number =>
   (sources.udp().refusedAddress ?? 0) + (sources.http().refusedAddress ?? 0)
 
 /** Returns the JSON body of /stats. */
 export async function statsOf(sources: StatsSources): Promise<object> {
-  const { store, control, census } = sources
+  const { store, control, peerTotals } = sources
   const status = await sources.status()
   const table = tableOf(sources)
   return {
@@ -87,8 +87,8 @@ export async function statsOf(sources: StatsSources): Promise<object> {
     torrents: table.torrents,
     peers: table.peers4 + table.peers6 + table.peersWeb,
     browsers: table.peersWeb,
-    seeders: census.seeders,
-    leechers: census.leechers,
+    seeders: peerTotals.seeders,
+    leechers: peerTotals.leechers,
     responses: responseCountOf(sources),
     responsesPerSecond: Math.round(sources.rate() * 10) / 10,
     intervalSeconds: control.intervalSeconds,
@@ -194,16 +194,16 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       ...{ responses: BigInt(responseCountOf(sources)), responsesPerSecond: sources.rate() },
       intervalSeconds: control.intervalSeconds,
       announces: BigInt(announcesOf(sources)),
-      announcesPrivate: BigInt(privateOf(sources)),
-      ...answeredOf(status),
+      announcesPrivate: BigInt(privateAnnouncesOf(sources)),
+      ...commitStatsOf(status),
     },
     ready: ready.ok,
     notReady: ready.ok ? '' : ready.reason,
-    warnings: [...warningsOf(sources, status), ...sources.floods()],
+    warnings: [...warningsOf(sources, status), ...sources.floodWarnings()],
   }
 }
 
-const answeredOf = ({ committedBatches, commitLatencySumMs }: ReplicaStatus) => ({
+const commitStatsOf = ({ committedBatches, commitLatencySumMs }: ReplicaStatus) => ({
   committedBatches: BigInt(committedBatches),
   commitWaitSeconds: commitLatencySumMs / 1000,
 })
@@ -241,11 +241,11 @@ const transferMessageOf = (t: TransferStatus): MessageInitShape<typeof TransferS
   ...(t.secondsLeft !== null && { secondsLeft: t.secondsLeft }),
 })
 
-function tableOf({ store, census }: StatsSources): TableFigures {
+function tableOf({ store, peerTotals }: StatsSources): TableStats {
   const { limits } = store.buffers
   return {
     torrents: store.torrentCount,
-    unseededTorrents: census.unseededTorrents,
+    unseededTorrents: peerTotals.unseededTorrents,
     torrentsCapacity: limits.torrents,
     peers4: store.peers4.inUse,
     peers4Capacity: limits.pages4 * PAGE,
@@ -267,12 +267,12 @@ export const metricSourcesOf = (sources: StatsSources): MetricSources => ({
   controlApi: sources.controlApi,
   certificates: sources.certificates,
   lostLines: () => STANDARD_OUTPUT.droppedLines,
-  listFaults: sources.listFaults,
-  saves: sources.saves.figures,
-  replica: async () => replicaFiguresOf(await sources.status()),
+  listErrors: sources.listErrors,
+  backups: sources.backups.stats,
+  replica: async () => replicaStatsOf(await sources.status()),
 })
 
-const replicaFiguresOf = (status: ReplicaStatus): ReplicaFigures => ({
+const replicaStatsOf = (status: ReplicaStatus): ReplicaStats => ({
   ...status,
   members: status.members.length,
   number: numberOf(status, status.id),
@@ -286,13 +286,13 @@ const replicaFiguresOf = (status: ReplicaStatus): ReplicaFigures => ({
 function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   const warnings = [
     ...sources.warnings,
-    ...[...Object.values(sources.listFaults()), sources.saves.fault()].filter((error) => error !== ''),
+    ...[...Object.values(sources.listErrors()), sources.backups.error()].filter((error) => error !== ''),
   ]
   const table = tableOf(sources)
   if (status.diskFull) warnings.push('the disk is full: changes are rejected until space is freed')
   if (status.diskError !== '') warnings.push(`disk writes are failing: ${status.diskError}`)
   if (status.removed !== '') warnings.push(status.removed)
-  warnings.push(...refusedTexts(status))
+  warnings.push(...rejectedConnectionWarnings(status))
   if (status.numberConflict !== '') warnings.push(status.numberConflict)
   for (const { name, address } of status.moved)
     warnings.push(

@@ -21,17 +21,17 @@ const SECOND_MS = 1000
  * A replica stays ready this long after its last lease, so that an election does not remove it from load
  * balancers.
  */
-const READY_FOR_MS = 10_000
+const READY_GRACE_MS = 10_000
 /**
  * A replica that has heard from no other member for this many heartbeats, and at least this long, is
  * considered partitioned and becomes unready sooner.
  */
-const CUT_OFF_KEEPALIVES = 3
-const CUT_OFF_MS = 3000
+const PARTITION_HEARTBEATS = 3
+const MIN_PARTITION_MS = 3000
 /** Liveness fails if the replica thread has not responded for this long. */
-const SILENT_MS = 30_000
+const LIVENESS_TIMEOUT_MS = 30_000
 /** Age, in cluster time, at which the leader rotates the connection ID key. */
-export const ID_KEY_MS = 86_400_000
+export const ID_KEY_MAX_AGE_MS = 86_400_000
 /** Interval between checks of the key's age, and thus between retries of a failed rotation. */
 const KEY_CHECK_SECONDS = 60
 
@@ -39,33 +39,33 @@ const KEY_CHECK_SECONDS = 60
 const COPY_WARNING_INTERVAL_MS = 60_000
 
 /** Returns how long a replica stays ready after its last lease, in milliseconds. */
-export function readyForMs(
+export function readyGraceMsOf(
   members: readonly Pick<MemberStatus, 'self' | 'msSinceContact'>[],
   keepaliveMs: number,
 ): number {
-  const silentMs = Math.max(CUT_OFF_MS, CUT_OFF_KEEPALIVES * keepaliveMs)
+  const silentMs = Math.max(MIN_PARTITION_MS, PARTITION_HEARTBEATS * keepaliveMs)
   const others = members.filter(({ self }) => !self)
-  const hears = others.some(({ msSinceContact }) => msSinceContact !== null && msSinceContact < silentMs)
-  return others.length === 0 || hears ? READY_FOR_MS : Math.min(silentMs, READY_FOR_MS)
+  const hasContact = others.some(({ msSinceContact }) => msSinceContact !== null && msSinceContact < silentMs)
+  return others.length === 0 || hasContact ? READY_GRACE_MS : Math.min(silentMs, READY_GRACE_MS)
 }
 
-export type PulseOptions = {
+export type TickerOptions = {
   readonly keepaliveMs: number
   readonly targetResponseRate: number
   readonly log: Logger
   readonly store: Store
   readonly control: Control
-  readonly census: PeerTotals
+  readonly peerTotals: PeerTotals
   readonly replica: Pick<ReplicaHandle, 'status' | 'propose' | 'removed' | 'incarnationRejected'>
   /** Returns the number of responses since startup, across all front ends. */
-  readonly answers: () => number
-  readonly drained: () => boolean
+  readonly responseCount: () => number
+  readonly isDraining: () => boolean
   /** Returns the number of announces rejected for their source address since startup. */
-  readonly refusals: () => number
-  readonly listFaults: () => Readonly<Record<string, string>>
+  readonly rejectionCount: () => number
+  readonly listErrors: () => Readonly<Record<string, string>>
 }
 
-export type Pulse = {
+export type Ticker = {
   /** Returns responses per second, smoothed over a few seconds for display. */
   rate(): number
   /** Ready if the replica held a lease recently and is neither draining nor removed. */
@@ -75,17 +75,17 @@ export type Pulse = {
 }
 
 /** Minimum interval between warnings about rejected addresses. */
-const REFUSALS_MS = 60_000
+const REJECTION_WARNING_INTERVAL_MS = 60_000
 
 /**
  * Returns a function that periodically warns while announces are rejected for their address. The affected
  * clients have no way to tell the operator.
  */
-function rejectionWarner({ refusals, log }: Pick<PulseOptions, 'refusals' | 'log'>): (nowMs: number) => void {
+function rejectionWarner({ rejectionCount, log }: Pick<TickerOptions, 'rejectionCount' | 'log'>): (nowMs: number) => void {
   let lastWarning = { refused: 0, atMs: Number.NEGATIVE_INFINITY }
   return (nowMs) => {
-    const refused = refusals()
-    if (refused === lastWarning.refused || nowMs - lastWarning.atMs < REFUSALS_MS) return
+    const refused = rejectionCount()
+    if (refused === lastWarning.refused || nowMs - lastWarning.atMs < REJECTION_WARNING_INTERVAL_MS) return
     log.warn(
       { refused: refused - lastWarning.refused },
       'announces were rejected because of their source address; see the allow-private-ips setting (skep ctl settings)',
@@ -94,21 +94,21 @@ function rejectionWarner({ refusals, log }: Pick<PulseOptions, 'refusals' | 'log
   }
 }
 
-const waitsFor = (servedMs: number): string =>
+const notReadyReason = (servedMs: number): string =>
   servedMs === Number.NEGATIVE_INFINITY
     ? 'starting: reading the Raft log'
     : 'no lease: announces are waiting for a leader'
 
-export function startPulse(options: PulseOptions): Pulse {
+export function startTicker(options: TickerOptions): Ticker {
   const { control, store, replica } = options
   const limits = (): IntervalLimits => ({ ...store.settings, targetResponseRate: options.targetResponseRate })
   let interval = startInterval({ ...limits(), intervalSeconds: control.intervalSeconds })
-  let seen = { answers: 0, atMs: monotonicMs() }
+  let previous = { responseCount: 0, atMs: monotonicMs() }
   let rate = 0
   let servedMs = Number.NEGATIVE_INFINITY
-  let heardMs = monotonicMs()
+  let lastResponseMs = monotonicMs()
   let statusPending = false
-  let readyGraceMs = READY_FOR_MS
+  let readyGraceMs = READY_GRACE_MS
   const warnOfCopies = copyWarner(options.log)
   const warnOfRejectedPeers = rejectedReplicaWarner(options.log)
   let ticks = 0
@@ -116,29 +116,29 @@ export function startPulse(options: PulseOptions): Pulse {
 
   const tick = (): void => {
     const now = monotonicMs()
-    const elapsed = (now - seen.atMs) / SECOND_MS
-    const answers = options.answers() - seen.answers
-    seen = { answers: seen.answers + answers, atMs: now }
-    rate += (answers / Math.max(elapsed, 0.001) - rate) * Math.min(1, elapsed / 5)
+    const elapsed = (now - previous.atMs) / SECOND_MS
+    const responses = options.responseCount() - previous.responseCount
+    previous = { responseCount: previous.responseCount + responses, atMs: now }
+    rate += (responses / Math.max(elapsed, 0.001) - rate) * Math.min(1, elapsed / 5)
     if (control.canServeReads(now)) {
       servedMs = now
       // Settings come from the log, so they are valid only once it has been replayed.
-      interval = nextInterval(interval, answers, elapsed, limits())
+      interval = nextInterval(interval, responses, elapsed, limits())
       control.setIntervalSeconds(Math.round(interval.seconds))
     }
-    options.census.step()
+    options.peerTotals.step()
     warnOfRejections(now)
     if (!statusPending) {
       statusPending = true
       replica.status().then(
         (status) => {
           statusPending = false
-          heardMs = monotonicMs()
-          readyGraceMs = readyForMs(status.members, options.keepaliveMs)
+          lastResponseMs = monotonicMs()
+          readyGraceMs = readyGraceMsOf(status.members, options.keepaliveMs)
           warnOfCopies(status)
           warnOfRejectedPeers(status)
           if (status.role !== 'leader') return
-          if (ticks++ % KEY_CHECK_SECONDS === 0) void renewKey(options)
+          if (ticks++ % KEY_CHECK_SECONDS === 0) void rotateIdKey(options)
           if (status.versionUpgrade.to > 0) void raiseClusterVersion(options, status.clusterVersion, status.versionUpgrade.to)
         },
         () => {}, // The thread has exited; `failed` reports why.
@@ -148,23 +148,23 @@ export function startPulse(options: PulseOptions): Pulse {
 
   const timer = setInterval(tick, SECOND_MS)
   const notes = (): string =>
-    [...Object.values(options.listFaults()).filter((error) => error !== ''), ...fullNote(store)].join('; ')
+    [...Object.values(options.listErrors()).filter((error) => error !== ''), ...fullNote(store)].join('; ')
   return {
     rate: () => rate,
     ready() {
       const now = monotonicMs()
       if (control.canServeReads(now)) servedMs = now
-      if (options.drained())
+      if (options.isDraining())
         return { ok: false, reason: 'draining: still serving, but about to stop' }
       if (replica.removed() !== '') return { ok: false, reason: replica.removed() }
       if (now - servedMs < readyGraceMs) return { ok: true, reason: 'serving', note: notes() }
-      return { ok: false, reason: replica.incarnationRejected() || waitsFor(servedMs) }
+      return { ok: false, reason: replica.incarnationRejected() || notReadyReason(servedMs) }
     },
     live() {
-      const silent = monotonicMs() - heardMs
-      return silent < SILENT_MS
+      const silentMs = monotonicMs() - lastResponseMs
+      return silentMs < LIVENESS_TIMEOUT_MS
         ? { ok: true, reason: 'alive' }
-        : { ok: false, reason: `the replica thread has not responded for ${Math.round(silent / 1000)} s` }
+        : { ok: false, reason: `the replica thread has not responded for ${Math.round(silentMs / 1000)} s` }
     },
     stop: () => clearInterval(timer),
   }
@@ -184,13 +184,13 @@ function copyWarner(log: Logger): (status: ReplicaStatus) => void {
 }
 
 /** True if the current connection ID key has been in use for a day of cluster time. */
-export const idKeyIsOld = (store: Store): boolean =>
-  store.timeMs - store.control[C_ID_KEYS + 4]! * WINDOW_MS >= ID_KEY_MS
+export const isIdKeyExpired = (store: Store): boolean =>
+  store.timeMs - store.control[C_ID_KEYS + 4]! * WINDOW_MS >= ID_KEY_MAX_AGE_MS
 
-type Proposing = Pick<PulseOptions, 'store' | 'replica' | 'log'>
+type Proposing = Pick<TickerOptions, 'store' | 'replica' | 'log'>
 
-async function renewKey({ store, replica, log }: Proposing): Promise<void> {
-  if (!idKeyIsOld(store)) return
+async function rotateIdKey({ store, replica, log }: Proposing): Promise<void> {
+  if (!isIdKeyExpired(store)) return
   const key = new Int32Array(new Uint8Array(randomBytes(8)).buffer)
   const outcome = await replica.propose(idKeyEntry([key[0]!, key[1]!])).catch(() => 'unknown')
   if (outcome === 'committed') log.info('connection ID key rotated')

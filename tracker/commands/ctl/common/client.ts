@@ -46,21 +46,21 @@ const retryDeprecated: Interceptor = (next) => (request) =>
  * using the one that works.
  */
 export function bearer(tokens: readonly string[]): Interceptor {
-  let inUse = 0
+  let activeIndex = 0
   return (next) => async (request) => {
     if (request.method.methodKind === 'client_streaming') {
-      request.header.set('authorization', `Bearer ${tokens[inUse] ?? ''}`)
+      request.header.set('authorization', `Bearer ${tokens[activeIndex] ?? ''}`)
       return await next(request)
     }
     const messages = request.stream ? await Array.fromAsync(request.message) : []
     for (let tried = 1; ; tried++) {
-      request.header.set('authorization', `Bearer ${tokens[inUse] ?? ''}`)
+      request.header.set('authorization', `Bearer ${tokens[activeIndex] ?? ''}`)
       try {
         return await next(request.stream ? { ...request, message: replay(messages) } : request)
       } catch (error) {
-        const wrong = error instanceof ConnectError && error.code === Code.Unauthenticated
-        if (!wrong || tried >= tokens.length) throw error
-        inUse = (inUse + 1) % tokens.length
+        const isTokenRejected = error instanceof ConnectError && error.code === Code.Unauthenticated
+        if (!isTokenRejected || tried >= tokens.length) throw error
+        activeIndex = (activeIndex + 1) % tokens.length
       }
     }
   }

@@ -148,7 +148,7 @@ const describeMember = (m: Member, leader: bigint): string[] => [
   ...(m.diskFails ? ['disk writes failing'] : []),
 ]
 
-const HEAD = [
+const HEADER = [
   ...(['ID', 'name', 'role', 'address', 'lag', 'last contact', 'connection', 'disk', 'version'] as const),
   'member ID',
 ] as const
@@ -156,10 +156,10 @@ const HEAD = [
 /** Formats the members as seen by one replica. `-` marks values that only the leader knows. */
 export function membersTable({ raft, warnings }: StatusResponse): string {
   const { members = [], leaderId = 0n, transfers = [], pendingReason = '' } = raft ?? {}
-  const leads = members.some((m) => m.self && m.id === leaderId)
+  const isLeader = members.some((m) => m.self && m.id === leaderId)
   // Followers have no direct contact with each other.
-  const heard = (m: Member): string =>
-    m.heardMsAgo === undefined ? (leads ? 'never' : '-') : `${(m.heardMsAgo / 1000).toFixed(1)} s ago`
+  const lastContact = (m: Member): string =>
+    m.heardMsAgo === undefined ? (isLeader ? 'never' : '-') : `${(m.heardMsAgo / 1000).toFixed(1)} s ago`
   const rows = [...members]
     .sort((a, b) => a.number - b.number || a.name.localeCompare(b.name, 'en', { numeric: true }))
     .map((m) => [
@@ -167,8 +167,8 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
       `${m.name || '?'}${m.self ? ' *' : ''}`,
       m.id === leaderId ? 'leader' : m.voter ? 'voter' : 'learner',
       m.address || '-',
-      m.lag === undefined || !leads ? '-' : number(m.lag),
-      m.self ? '-' : heard(m),
+      m.lag === undefined || !isLeader ? '-' : number(m.lag),
+      m.self ? '-' : lastContact(m),
       `${m.self ? '-' : m.connection}${m.diskFails ? ', disk failing' : ''}${m.draining ? ', draining' : ''}`,
       m.diskBytes === undefined ? '-' : size(m.diskBytes),
       m.version || '-',
@@ -176,7 +176,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
     ])
   const name = (id: bigint): string => members.find((m) => m.id === id)?.name ?? String(id)
   const lines = [
-    columns(HEAD, rows),
+    columns(HEADER, rows),
     ...members
       .filter((m) => m.replaces !== 0n)
       .map((m) => `${m.name} (member ${m.id}) replaces member ${m.replaces} once it has caught up.`),

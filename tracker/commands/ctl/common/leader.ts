@@ -12,8 +12,8 @@ export const forwardToLeader =
     try {
       return await next(request)
     } catch (error) {
-      const refused = error instanceof ConnectError && error.code === Code.Unavailable
-      if (!refused || request.stream || request.method.name === Cluster.method.status.name) throw error
+      const isUnavailable = error instanceof ConnectError && error.code === Code.Unavailable
+      if (!isUnavailable || request.stream || request.method.name === Cluster.method.status.name) throw error
       const { raft } = await status().catch(() => Promise.reject(error))
       const leader = raft?.leaderControlAddress ?? ''
       if (leader === '' || raft?.role === Role.LEADER) throw error

@@ -10,25 +10,25 @@ const DAY_MS = 86_400_000
 const MAX_LIFETIME_DAYS = 10_000
 
 /** Returns `--expires` in seconds, or 0 (no expiry) if it is absent. Throws `UsageError`. */
-export function lifetimeOf(given: unknown): bigint {
-  if (given === undefined) return 0n
-  const ms = parseMilliseconds(String(given))
+export function lifetimeOf(provided: unknown): bigint {
+  if (provided === undefined) return 0n
+  const ms = parseMilliseconds(String(provided))
   if (ms === null || ms < 1000 || ms > MAX_LIFETIME_DAYS * DAY_MS)
     throw new UsageError(
-      `--expires ${given}: expected a duration from 1s to ${MAX_LIFETIME_DAYS}d, such as 12h or 30d`,
+      `--expires ${provided}: expected a duration from 1s to ${MAX_LIFETIME_DAYS}d, such as 12h or 30d`,
     )
   return BigInt(Math.floor(ms / 1000))
 }
 
 /** Formats an expiry, given in Unix seconds, as `never`, `in 3d4h` or `expired`. */
-export function expiryText(at: bigint, nowMs: number = Date.now()): string {
+export function formatExpiry(at: bigint, nowMs: number = Date.now()): string {
   if (at === 0n) return 'never'
   const leftMs = Number(at) * 1000 - nowMs
-  return leftMs <= 0 ? 'expired' : `in ${roughly(leftMs)}`
+  return leftMs <= 0 ? 'expired' : `in ${formatRoughDuration(leftMs)}`
 }
 
 /** Formats a duration with only its two largest units. */
-const roughly = (ms: number): string =>
+const formatRoughDuration = (ms: number): string =>
   (showMilliseconds(Math.max(1000, Math.floor(ms / 1000) * 1000)).match(/\d+[a-z]+/g) ?? [])
     .slice(0, 2)
     .join('')
@@ -38,5 +38,5 @@ export const isoTime = (at: bigint): string | null =>
   at === 0n ? null : new Date(Number(at) * 1000).toISOString()
 
 /** Formats the time of last use as `never` or, for example, `5m ago`. */
-export const seenText = ({ seenSecondsAgo }: { readonly seenSecondsAgo?: bigint | undefined }): string =>
-  seenSecondsAgo === undefined ? 'never' : `${roughly(Number(seenSecondsAgo) * 1000)} ago`
+export const formatLastSeen = ({ seenSecondsAgo }: { readonly seenSecondsAgo?: bigint | undefined }): string =>
+  seenSecondsAgo === undefined ? 'never' : `${formatRoughDuration(Number(seenSecondsAgo) * 1000)} ago`

@@ -8,12 +8,12 @@ import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import type { ConfigKey } from '../../../config/types.ts'
 import { type Configured, configOf } from '../../../config/table.ts'
 import { controlToken, NetworkKeyError, networkKeyPath, readNetworkKeys } from '../../../admin/keys/network-key.ts'
-import { givenToken } from '../../../admin/keys/token-file.ts'
+import { tokenSourceOf } from '../../../admin/keys/token-file.ts'
 import { type ClusterClient, clusterClient } from './client.ts'
 import { explainTlsError, secureOptions } from './tls-options.ts'
 
 /** Options shared by all subcommands that contact a running replica. */
-export const KEYS = ['controlHost', 'controlPort', 'dataDir', 'networkKeyFile'] as const
+export const CONNECTION_KEYS = ['controlHost', 'controlPort', 'dataDir', 'networkKeyFile'] as const
 
 /** The context in which a subcommand runs. */
 export type CtlContext = {
@@ -30,16 +30,16 @@ export type CtlContext = {
 export type CtlSubcommand = {
   readonly name: string
   readonly summary: string
-  readonly words?: readonly (readonly [syntax: string, text: string, unsaid?: string])[]
+  readonly positionals?: readonly (readonly [syntax: string, text: string, unsaid?: string])[]
   readonly options?: readonly (readonly [flags: string, text: string])[]
   /** Examples for the help: a command line and what it does. */
   readonly examples?: readonly (readonly [line: string, text: string])[]
   /** Tracker options that the subcommand reads. Defaults to `KEYS`. */
   readonly keys?: readonly ConfigKey[]
   /** Returns true if the subcommand can run without a network key. */
-  readonly offline?: (words: readonly string[]) => boolean
+  readonly offline?: (args: readonly string[]) => boolean
   /** Runs the subcommand and returns its exit code. Undefined means success. */
-  run(context: CtlContext, ...words: string[]): Promise<number | undefined>
+  run(context: CtlContext, ...args: string[]): Promise<number | undefined>
 }
 
 /** A subcommand's environment and output streams. Tests replace them. */
@@ -51,9 +51,9 @@ export type CtlIo = {
 
 /** Runs a subcommand. Prints connection and API errors with a suggested fix, and returns the exit code. */
 export async function runSubcommand(
-  call: CtlSubcommand,
+  subcommand: CtlSubcommand,
   command: Command,
-  words: string[],
+  args: string[],
   io: CtlIo,
 ): Promise<number | undefined> {
   const configured = configOf(command, io.environment)
@@ -62,24 +62,24 @@ export async function runSubcommand(
   const secure = secureOptions(options.ca as string | undefined)
   const url = `http${secure === null ? '' : 's'}://${config.controlHost.includes(':') ? `[${config.controlHost}]` : config.controlHost}:${config.controlPort}`
   const keyPath = networkKeyPath(config.dataDir, config.networkKeyFile)
-  const given = givenToken(options.tokenFile as string | undefined, io.environment)
+  const tokenSource = tokenSourceOf(options.tokenFile as string | undefined, io.environment)
   const print = (text: string): void => io.out(text.endsWith('\n') ? text : `${text}\n`)
   const note = (text: string): void => complain(text, io.err)
   try {
     const tokens =
-      given === null ? await tokensOf(keyPath, call.offline?.(words) === true) : [await given.read()]
+      tokenSource === null ? await tokensOf(keyPath, subcommand.offline?.(args) === true) : [await tokenSource.read()]
     const client = clusterClient(url, tokens, secure)
-    return await call.run({ client, configured, json: options.json === true, options, print, note }, ...words)
+    return await subcommand.run({ client, configured, json: options.json === true, options, print, note }, ...args)
   } catch (error) {
-    return explain(error, url, given === null ? keyPath : null, io)
+    return reportError(error, url, tokenSource === null ? keyPath : null, io)
   }
 }
 
-async function tokensOf(path: string, orNone: boolean): Promise<readonly string[]> {
+async function tokensOf(path: string, optional: boolean): Promise<readonly string[]> {
   try {
     return (await readNetworkKeys(path)).keys.map(controlToken)
   } catch (error) {
-    if (orNone) return []
+    if (optional) return []
     throw error
   }
 }
@@ -88,19 +88,19 @@ async function tokensOf(path: string, orNone: boolean): Promise<readonly string[
  * Prints an error and returns the exit code. `keyPath` is the key that the token was derived from, or null if
  * the token was given directly.
  */
-function explain(error: unknown, url: string, keyPath: string | null, io: CtlIo): number {
+function reportError(error: unknown, url: string, keyPath: string | null, io: CtlIo): number {
   const printError = (text: string): void => complain(text, io.err)
   if (error instanceof NetworkKeyError) {
     printError(`${error.message}. Set --data-dir to the replica's data directory, or --network-key-file to its key.`)
     return FAILURE
   }
   if (!(error instanceof ConnectError)) throw error
-  const refused = /ECONNREFUSED|ENOTFOUND|ECONNRESET|EHOSTUNREACH|ETIMEDOUT|socket hang up/.exec(
+  const networkError = /ECONNREFUSED|ENOTFOUND|ECONNRESET|EHOSTUNREACH|ETIMEDOUT|socket hang up/.exec(
     String(error.cause ?? error.message),
   )
-  if (refused !== null) {
+  if (networkError !== null) {
     printError(
-      `cannot connect to ${url} (${refused[0]}). Check that the replica is running, or set --control-host and --control-port.`,
+      `cannot connect to ${url} (${networkError[0]}). Check that the replica is running, or set --control-host and --control-port.`,
     )
     return UNAVAILABLE
   }

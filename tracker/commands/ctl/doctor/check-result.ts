@@ -29,7 +29,7 @@ export function readNumber(path: string): number | null {
 
 export const findingsTable = (findings: readonly Finding[]): string =>
   findings
-    .map(({ verdict, message, fix }) => `${MARKS[verdict]}  ${what}${mend === '' ? '' : `\n      ${mend}`}`)
+    .map(({ verdict, message, fix }) => `${VERDICT_LABELS[verdict]}  ${what}${mend === '' ? '' : `\n      ${mend}`}`)
     .join('\n')
 
-const MARKS = { good: 'ok  ', fair: 'note', bad: 'BAD ' } as const
+const VERDICT_LABELS = { good: 'ok  ', fair: 'note', bad: 'BAD ' } as const

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { clients, members, replica, unreachableFinding } from './doctor.ts'
+import { checkClientAddresses, checkMembers, checkReplica, unreachableFinding } from './doctor.ts'
 import {
   clockFinding,
   conntrackFinding,
@@ -74,9 +74,9 @@ test('reports an unready replica, hidden client IPs, disconnected members and un
     notReady: 'no response from r1',
     warnings: ['w'],
   })
-  assert.match(replica(waiting)[0]!.message, /not serving announces \(no response from r1\)/)
-  const counted = (all: bigint, hidden: bigint) =>
-    clients(create(StatusResponseSchema, { load: { announces: all, announcesPrivate: hidden } }))
+  assert.match(checkReplica(waiting)[0]!.message, /not serving announces \(no response from r1\)/)
+  const counted = (all: bigint, privateCount: bigint) =>
+    checkClientAddresses(create(StatusResponseSchema, { load: { announces: all, announcesPrivate: privateCount } }))
   assert.deepEqual(counted(0n, 0n), [])
   assert.deepEqual([counted(10n, 1n)[0]!.verdict, counted(10n, 9n)[0]!.verdict], ['good', 'fair'])
   const status = create(StatusResponseSchema, {
@@ -94,7 +94,7 @@ test('reports an unready replica, hidden client IPs, disconnected members and un
     },
   })
   const lookups: string[] = []
-  const found = await members(status, async (host) => {
+  const found = await checkMembers(status, async (host) => {
     lookups.push(host)
     throw Object.assign(new Error(), { code: 'ENOTFOUND' })
   })

@@ -14,9 +14,9 @@ import { addressOf } from '../../../replica/directory/directory.ts'
 import type { ClusterClient } from '../common/client.ts'
 import type { CtlContext, CtlSubcommand } from '../common/subcommand.ts'
 import { bad, type Finding, fair, findingsTable, good, readNumber, readText } from './check-result.ts'
-import { clock, conntrack, memory, mtuFinding, receiveFinding, sync } from './host-checks.ts'
+import { checkClock, checkConntrack, checkMemory, mtuFinding, receiveBufferFinding, checkDiskSync } from './host-checks.ts'
 
-export const DOCTOR_CALLS: readonly CtlSubcommand[] = [
+export const DOCTOR_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'doctor',
     summary: 'Check this machine and the replica for problems.',
@@ -36,7 +36,7 @@ const MAX_LOOKUP_MS = 1000
 const MAX_PRIVATE_SHARE = 0.5
 
 async function doctor({ client, configured, json, print }: CtlContext): Promise<number> {
-  const findings = await examine(configured.config, client)
+  const findings = await runChecks(configured.config, client)
   print(json ? JSON.stringify(findings.map(jsonOf), null, 2) : findingsTable(findings))
   return findings.some(({ verdict }) => verdict === 'bad') ? FAILURE : OK
 }
@@ -47,26 +47,26 @@ const jsonOf = ({ verdict, message, fix }: Finding): object => ({ verdict, what:
 /** Hint for authentication problems. The token is derived from the network key. */
 const KEY_HINT = "set --network-key-file to the replica's key, or --data-dir to its data directory"
 
-export async function examine(config: TrackerConfig, client: ClusterClient): Promise<Finding[]> {
+export async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<Finding[]> {
   const status = await client.status({}, { timeoutMs: 5000 }).catch((error: unknown) => error as Error)
   const report = status instanceof Error ? null : status
   return [
-    runtime(),
-    ...(status instanceof Error ? [unreachableFinding(config, status)] : replica(status)),
-    ...(report === null ? [] : [...clients(report), ...(await members(report))]),
-    receiveFinding(readNumber('/proc/sys/net/core/rmem_max')),
-    conntrack(),
+    checkNodeVersion(),
+    ...(status instanceof Error ? [unreachableFinding(config, status)] : checkReplica(status)),
+    ...(report === null ? [] : [...checkClientAddresses(report), ...(await checkMembers(report))]),
+    receiveBufferFinding(readNumber('/proc/sys/net/core/rmem_max')),
+    checkConntrack(),
     mtuFinding(interfaces()),
-    await networkKey(config),
+    await checkNetworkKey(config),
     await disk(config),
-    await sync(config.dataDir),
-    clock(),
-    openFiles(),
-    memory(report?.table === undefined ? null : Number(report.table.capacityBytes)),
+    await checkDiskSync(config.dataDir),
+    checkClock(),
+    checkOpenFiles(),
+    checkMemory(report?.table === undefined ? null : Number(report.table.capacityBytes)),
   ]
 }
 
-function runtime(): Finding {
+function checkNodeVersion(): Finding {
   const major = Number(process.versions.node.split('.')[0])
   return major >= 26
     ? good(`Node ${process.versions.node}`)
@@ -77,17 +77,17 @@ export function unreachableFinding(
   config: Pick<TrackerConfig, 'controlHost' | 'controlPort'>,
   error: Error,
 ): Finding {
-  const why = error instanceof ConnectError ? error.rawMessage : String(error)
+  const reason = error instanceof ConnectError ? error.rawMessage : String(error)
   const where = `the control API at ${config.controlHost} port ${config.controlPort}`
   if (error instanceof ConnectError && error.code === Code.Unauthenticated)
-    return bad(`${where} rejected the token: ${why}`, KEY_HINT)
+    return bad(`${where} rejected the token: ${reason}`, KEY_HINT)
   return bad(
-    `no response from ${where}: ${why}`,
+    `no response from ${where}: ${reason}`,
     'start the replica, or set --control-host, --control-port and --data-dir',
   )
 }
 
-export function replica({ name, state, warnings, disk, notReady }: StatusResponse): Finding[] {
+export function checkReplica({ name, state, warnings, disk, notReady }: StatusResponse): Finding[] {
   const reason = notReady === '' ? '' : ` (${notReady})`
   const serving =
     state === State.SERVING
@@ -103,22 +103,22 @@ export function replica({ name, state, warnings, disk, notReady }: StatusRespons
 }
 
 /** Checks whether client IP addresses are preserved. */
-export function clients({ load }: Pick<StatusResponse, 'load'>): Finding[] {
-  const [all, hidden] = [Number(load?.announces ?? 0n), Number(load?.announcesPrivate ?? 0n)]
+export function checkClientAddresses({ load }: Pick<StatusResponse, 'load'>): Finding[] {
+  const [all, privateCount] = [Number(load?.announces ?? 0n), Number(load?.announcesPrivate ?? 0n)]
   if (all === 0) return []
-  const what = `${hidden} of ${all} announces came from private addresses`
-  return hidden <= all * MAX_PRIVATE_SHARE
-    ? [good(what)]
+  const message = `${privateCount} of ${all} announces came from private addresses`
+  return privateCount <= all * MAX_PRIVATE_SHARE
+    ? [good(message)]
     : [
         fair(
-          `${what}: unless the clients are on the local network, a proxy or NAT hides their addresses and peers cannot reach each other`,
+          `${message}: unless the clients are on the local network, a proxy or NAT hides their addresses and peers cannot reach each other`,
           'preserve client addresses with host networking, externalTrafficPolicy: Local, or --trusted-proxies for HTTP',
         ),
       ]
 }
 
 /** Checks the connections to the other members and the resolution of their host names. */
-export async function members(
+export async function checkMembers(
   { raft }: Pick<StatusResponse, 'raft'>,
   find: (host: string) => Promise<unknown> = (host) => lookup(host),
 ): Promise<Finding[]> {
@@ -161,22 +161,22 @@ function name({ address }: Member, find: (host: string) => Promise<unknown>): Pr
 function interfaces(): [string, number][] {
   try {
     return readdirSync('/sys/class/net')
-      .filter((one) => one !== 'lo' && readText(`/sys/class/net/${one}/operstate`)?.trim() !== 'down')
-      .flatMap((one): [string, number][] => {
-        const mtu = readNumber(`/sys/class/net/${one}/mtu`)
-        return mtu === null ? [] : [[one, mtu]]
+      .filter((item) => item !== 'lo' && readText(`/sys/class/net/${item}/operstate`)?.trim() !== 'down')
+      .flatMap((item): [string, number][] => {
+        const mtu = readNumber(`/sys/class/net/${item}/mtu`)
+        return mtu === null ? [] : [[item, mtu]]
       })
   } catch {
     return []
   }
 }
 
-async function networkKey(config: TrackerConfig): Promise<Finding> {
+async function checkNetworkKey(config: TrackerConfig): Promise<Finding> {
   const path = networkKeyPath(config.dataDir, config.networkKeyFile)
   try {
-    const { keys, found } = await readNetworkKeys(path)
+    const { keys, stats } = await readNetworkKeys(path)
     // Group read access is allowed, because Kubernetes mounts Secrets that way for non-root pods.
-    if ((found.mode & 0o027) !== 0)
+    if ((stats.mode & 0o027) !== 0)
       return fair(`network key ${path} is readable by other users`, `chmod 640 ${path}`)
     return good(`network key ${path}${keys.length === 1 ? '' : `, which also lists ${keys.length - 1} more`}`)
   } catch (error) {
@@ -189,10 +189,10 @@ async function disk(config: TrackerConfig): Promise<Finding> {
   try {
     const { bavail, bsize } = await statfs(config.dataDir)
     const free = bavail * bsize
-    const what = `${Math.floor(free / 1024 ** 2)} MiB free under ${config.dataDir}`
+    const message = `${Math.floor(free / 1024 ** 2)} MiB free under ${config.dataDir}`
     return free >= MIN_FREE_DISK_BYTES
-      ? good(what)
-      : fair(what, 'new peers cannot be stored on a full disk; keep several times --snapshot-log-size free')
+      ? good(message)
+      : fair(message, 'new peers cannot be stored on a full disk; keep several times --snapshot-log-size free')
   } catch {
     return fair(
       `data directory ${config.dataDir} does not exist`,
@@ -201,7 +201,7 @@ async function disk(config: TrackerConfig): Promise<Finding> {
   }
 }
 
-function openFiles(): Finding {
+function checkOpenFiles(): Finding {
   const limits = readText('/proc/self/limits')
   const limit = Number(/^Max open files\s+(\d+)/m.exec(limits ?? '')?.[1] ?? Number.NaN)
   if (Number.isNaN(limit)) return fair('the open file limit is unknown on this system', '')

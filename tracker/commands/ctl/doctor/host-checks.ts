@@ -32,14 +32,14 @@ export function memoryFinding(
   totalBytes: number,
 ): Finding {
   const available = Math.min(limitBytes ?? Number.POSITIVE_INFINITY, totalBytes)
-  const of = limitBytes !== null && limitBytes < totalBytes ? 'the cgroup allows' : 'the machine has'
-  const has = `${of} ${mebibytes(available)}`
-  if (capacityBytes === null) return good(`${has} of memory`)
-  const need = capacityBytes + PROCESS_OVERHEAD_BYTES
-  const what = `a full table and the process need ${mebibytes(need)}; ${has}`
-  if (available >= need) return good(what)
+  const limitSource = limitBytes !== null && limitBytes < totalBytes ? 'the cgroup allows' : 'the machine has'
+  const availableText = `${limitSource} ${mebibytes(available)}`
+  if (capacityBytes === null) return good(`${availableText} of memory`)
+  const requiredBytes = capacityBytes + PROCESS_OVERHEAD_BYTES
+  const message = `a full table and the process need ${mebibytes(requiredBytes)}; ${availableText}`
+  if (available >= requiredBytes) return good(message)
   return fair(
-    `${what}: the process would be killed before the table is full`,
+    `${message}: the process would be killed before the table is full`,
     'raise the memory limit (resources.limits.memory of a pod), or bootstrap a cluster with less --memory',
   )
 }
@@ -62,22 +62,22 @@ export function memoryLimit(read: (path: string) => string | null = readText): n
   return null
 }
 
-export const memory = (capacityBytes: number | null): Finding =>
+export const checkMemory = (capacityBytes: number | null): Finding =>
   memoryFinding(capacityBytes, memoryLimit(), totalmem())
 
 /** Checks the conntrack entry count against its limit. Both are null if connection tracking is not loaded. */
 export function conntrackFinding(count: number | null, limit: number | null): Finding {
   if (limit === null || count === null) return good('connection tracking is not loaded')
-  const what = `connection tracking: ${count} of ${limit} entries`
+  const message = `connection tracking: ${count} of ${limit} entries`
   const fix =
     'exempt the tracker port (nft rule "udp dport 6969 notrack"), or raise net.netfilter.nf_conntrack_max'
-  if (count > limit * 0.8) return bad(`${what}: the kernel will soon drop packets from new clients`, fix)
+  if (count > limit * 0.8) return bad(`${message}: the kernel will soon drop packets from new clients`, fix)
   if (count > 0 && limit < MIN_CONNTRACK_ENTRIES)
-    return fair(`${what}: each client uses an entry for up to two minutes`, fix)
-  return good(what)
+    return fair(`${message}: each client uses an entry for up to two minutes`, fix)
+  return good(message)
 }
 
-export const conntrack = (): Finding =>
+export const checkConntrack = (): Finding =>
   conntrackFinding(
     readNumber('/proc/sys/net/netfilter/nf_conntrack_count'),
     readNumber('/proc/sys/net/netfilter/nf_conntrack_max'),
@@ -107,7 +107,7 @@ export function clockFinding(source: string | null, year: number): Finding {
   )
 }
 
-export const clock = (): Finding =>
+export const checkClock = (): Finding =>
   clockFinding(
     readText('/sys/devices/system/clocksource/clocksource0/current_clocksource'),
     new Date().getFullYear(),
@@ -115,25 +115,25 @@ export const clock = (): Finding =>
 
 /** Checks the median duration of a synced write, in milliseconds. */
 export function syncFinding(directory: string, ms: number): Finding {
-  const what = `a synced write in ${directory} takes ${ms.toFixed(1)} ms`
+  const message = `a synced write in ${directory} takes ${ms.toFixed(1)} ms`
   return ms <= MAX_SYNC_MS
-    ? good(what)
-    : fair(`${what}: the first announce of each peer waits that long`, 'use a faster disk, or one that other programs do not use')
+    ? good(message)
+    : fair(`${message}: the first announce of each peer waits that long`, 'use a faster disk, or one that other programs do not use')
 }
 
-export async function sync(dataDir: string): Promise<Finding> {
+export async function checkDiskSync(dataDir: string): Promise<Finding> {
   const path = join(dataDir, `doctor-${process.pid}.tmp`)
   try {
     const file = await open(path, 'wx', 0o600)
     try {
-      const took: number[] = []
+      const durationsMs: number[] = []
       for (let i = 0; i < SYNC_TIMES; i++) {
         const sinceMs = performance.now()
         await file.write(Buffer.alloc(SYNC_BYTES, i))
         await file.datasync()
-        took.push(performance.now() - sinceMs)
+        durationsMs.push(performance.now() - sinceMs)
       }
-      return syncFinding(dataDir, took.sort((a, b) => a - b)[SYNC_TIMES >> 1]!)
+      return syncFinding(dataDir, durationsMs.sort((a, b) => a - b)[SYNC_TIMES >> 1]!)
     } finally {
       await file.close()
       await rm(path, { force: true })
@@ -147,7 +147,7 @@ export async function sync(dataDir: string): Promise<Finding> {
 }
 
 /** Checks the maximum UDP receive buffer size (net.core.rmem_max), in bytes. */
-export function receiveFinding(limit: number | null): Finding {
+export function receiveBufferFinding(limit: number | null): Finding {
   if (limit === null) return fair('the maximum UDP receive buffer size is unknown on this system', '')
   if (limit >= 4 * 1024 ** 2) return good(`UDP receive buffers up to ${showBytes(limit)}`)
   return fair(

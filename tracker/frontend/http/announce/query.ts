@@ -134,7 +134,7 @@ export class AnnounceQuery {
     this.started = false
     this.stopped = false
     this.shown.clear()
-    if (isSigned(text, end)) this.shown.signedQuery('/announce', text, from, end)
+    if (isSigned(text, end)) this.shown.parseSignedQuery('/announce', text, from, end)
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
       let error: QueryError | null
@@ -203,7 +203,7 @@ export class AnnounceQuery {
         if (text.startsWith('key=', at)) this.key = parseKey(text, at + 4, next)
         break
       case 0x74: // t
-        if (text.startsWith('t=', at)) this.shown.passkeyIn(text, at + 2, next)
+        if (text.startsWith('t=', at)) this.shown.parsePasskeyText(text, at + 2, next)
         break
     }
     return null
@@ -233,10 +233,10 @@ export class ScrapeQuery {
   parse(text: string, from: number, end: number): QueryError | null {
     this.count = 0
     this.shown.clear()
-    if (isSigned(text, end)) this.shown.signedQuery('/scrape', text, from, end)
+    if (isSigned(text, end)) this.shown.parseSignedQuery('/scrape', text, from, end)
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
-      if (text.startsWith('t=', at)) this.shown.passkeyIn(text, at + 2, next)
+      if (text.startsWith('t=', at)) this.shown.parsePasskeyText(text, at + 2, next)
       let plain = text
       let value = at + 10
       let last = next

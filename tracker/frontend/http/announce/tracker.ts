@@ -17,7 +17,7 @@ import { PendingChanges } from '../../../threads/pending.ts'
 import type { ProducerBuffers } from '../../../threads/producer.ts'
 import { RECORD_WORDS, WordRing } from '../../../threads/ring.ts'
 import { type Control, STOPPING } from '../../../threads/state.ts'
-import { Gate } from '../../auth/authenticator.ts'
+import { Authenticator } from '../../auth/authenticator.ts'
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
 import { ADMITTED, AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
 import { type ClientAddress, classOf } from '../common/address.ts'
@@ -101,7 +101,7 @@ export class HttpTracker {
 
   private readonly options: HttpTrackerOptions
   private readonly announcer: Announcer
-  private readonly gate: Gate
+  private readonly gate: Authenticator
   private readonly refreshes: WordRing
   private readonly budget: RateLimiter | null
   private readonly talkers: TopTalkers | null
@@ -127,7 +127,7 @@ export class HttpTracker {
   constructor(options: HttpTrackerOptions) {
     this.options = options
     this.announcer = new Announcer(options.store, options.seed)
-    this.gate = new Gate(options.store)
+    this.gate = new Authenticator(options.store)
     this.refreshes = new WordRing(options.producer.refreshes)
     this.pending = new PendingChanges<PendingHttpChange>(options.producer)
     this.jitter = new IntervalJitter(options.seed)
@@ -206,7 +206,7 @@ export class HttpTracker {
       options.counts.refusedAddress++
       return this.failure(addressRejectionMessage(kind, peer.v6, [...peer.words]), 60, 'forbidden')
     }
-    const passkeyNumber = this.gate.mode === PASSKEYS_OFF ? 0 : this.gate.number
+    const passkeyNumber = this.gate.mode === PASSKEYS_OFF ? 0 : this.gate.credentialNumber
     writeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
     const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
     const want = Math.min(requested, settings.numwantMax, MAX_PEERS)
@@ -253,7 +253,7 @@ export class HttpTracker {
   /** Authenticates the request. Returns true if it is rejected, in which case the failure response is set. */
   private rejectsCredential(credential: PresentedCredential, hashes: Int32Array, count: number): boolean {
     this.form?.show(credential)
-    return this.rejectIfUnauthorized(this.gate.judge(credential, hashes, 0, count))
+    return this.rejectIfUnauthorized(this.gate.authenticate(credential, hashes, 0, count))
   }
 
   private rejectIfUnauthorized(why: number): boolean {
@@ -422,7 +422,7 @@ export class HttpTracker {
       const why =
         this.gate.mode === PASSKEYS_OFF
           ? ADMITTED
-          : this.gate.afterwards(changes.words, at, this.announcer.isKnown)
+          : this.gate.checkAfterCommit(changes.words, at, this.announcer.isKnown)
       if (!this.rejectIfUnauthorized(why))
         this.respondToAnnounce(change.asker, change.compact, change.peerIds)
     } else if (++change.tries < MAX_RESPONSE_TRIES) {

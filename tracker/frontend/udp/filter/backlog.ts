@@ -16,7 +16,7 @@ const WORDS = 1 << 20
  * Each doubling of a sender's level denies it this many words. At a level of one million, it may use half of
  * the ring.
  */
-const OCTAVE_WORDS = WORDS / 40
+const WORDS_PER_DOUBLING = WORDS / 40
 
 export class Backlog {
   /** Allocated on first use. */
@@ -30,16 +30,16 @@ export class Backlog {
    * Queues datagram `i` from a sender with the given level, which is at least 1. Returns false if there is no
    * space for that level.
    */
-  push(inbox: Inbox, i: number, level: number, nowMs: number): boolean {
-    if (this.used > WORDS - (32 - Math.clz32(level)) * OCTAVE_WORDS) return false
+  push(inbox: Inbox, i: number, score: number, nowMs: number): boolean {
+    if (this.used > WORDS - (32 - Math.clz32(score)) * WORDS_PER_DOUBLING) return false
     const { lengths, controlWords, routeWords } = inbox
     if (this.words.length === 0) this.words = new Int32Array(WORDS)
     this.words[(this.head + this.used++) & (WORDS - 1)] = nowMs
-    this.put(lengths, i * 16 + 14, 1)
-    this.put(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
-    this.put(inbox.control, i * controlWords, controlWords)
-    this.put(inbox.ways, i * routeWords, routeWords)
-    this.put(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
+    this.copyIn(lengths, i * 16 + 14, 1)
+    this.copyIn(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
+    this.copyIn(inbox.control, i * controlWords, controlWords)
+    this.copyIn(inbox.routes, i * routeWords, routeWords)
+    this.copyIn(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
     this.count++
     return true
   }
@@ -52,24 +52,24 @@ export class Backlog {
     const waitedMs = (nowMs - this.words[this.head++]!) | 0
     this.used--
     const { lengths, controlWords, routeWords } = inbox
-    this.take(lengths, i * 16 + 14, 1)
-    this.take(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
-    this.take(inbox.control, i * controlWords, controlWords)
-    this.take(inbox.ways, i * routeWords, routeWords)
-    this.take(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
+    this.copyOut(lengths, i * 16 + 14, 1)
+    this.copyOut(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
+    this.copyOut(inbox.control, i * controlWords, controlWords)
+    this.copyOut(inbox.routes, i * routeWords, routeWords)
+    this.copyOut(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
     // Restart at the front, which is likely to be in the cache.
     if (--this.count === 0) this.head = 0
     return waitedMs
   }
 
-  private put(source: Int32Array, at: number, n: number): void {
+  private copyIn(source: Int32Array, at: number, n: number): void {
     const { words } = this
     const tail = this.head + this.used
     for (let j = 0; j < n; j++) words[(tail + j) & (WORDS - 1)] = source[at + j]!
     this.used += n
   }
 
-  private take(target: Int32Array, at: number, n: number): void {
+  private copyOut(target: Int32Array, at: number, n: number): void {
     const { words, head } = this
     for (let j = 0; j < n; j++) target[at + j] = words[(head + j) & (WORDS - 1)]!
     this.head = (head + n) & (WORDS - 1)

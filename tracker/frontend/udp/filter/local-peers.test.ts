@@ -20,7 +20,7 @@ import { ALLOW, changeAccess } from '../../../swarm/table/access.ts'
 import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
 import { publicationRecord } from '../../../swarm/table/publications.ts'
 import { encodePasskey } from '../../auth/passkey.ts'
-import { bare, connect, GROUP, headed, idOf, v2, worker } from '../proxied-world.case.ts'
+import { describeResponses, connect, GROUP, describeSppResponses, idOf, v2, worker } from '../proxied-world.case.ts'
 
 const LAN_PEER = '192.168.1.5'
 const LSD = { to: LSD_GROUP_4, port: 6771, arrivedMs: 9999 }
@@ -40,7 +40,7 @@ function setUp(lsd = true) {
     more: { key?: number; event?: number; left?: bigint; urlData?: Uint8Array },
     from = {},
   ) => {
-    const connectionId = idOf(w.ask(v2(connect(1), { client })))
+    const connectionId = idOf(w.exchange(v2(connect(1), { client })))
     const request = encodeRequest({
       ...{
         kind: 'announce',
@@ -53,14 +53,14 @@ function setUp(lsd = true) {
       ...{ ip: 0, numWant: 50, peerId: hash20(77), port: 6881, urlData: new Uint8Array(0) },
       ...{ key: 1, event: EVENT_NONE, left: 1n, ...more },
     })
-    const now = w.ask(v2(request, { client, ...from }))
+    const now = w.exchange(v2(request, { client, ...from }))
     return [...now, ...w.commit()]
   }
   /** Announces a discovered peer as the sidecar does. Returns the number of responses. */
-  const heard = (client: string, n: number, event = EVENT_NONE) =>
+  const announceDiscovered = (client: string, n: number, event = EVENT_NONE) =>
     announce(client, n, { key: 0xb14, event }, LSD).length
   /** Returns the counts and peers that another client receives. */
-  const seen = (n: number, client = '192.168.1.99'): string => {
+  const describeSwarm = (n: number, client = '192.168.1.99'): string => {
     const [sent] = announce(client, n, { key: 5, event: EVENT_STOPPED })
     assert.ok(sent !== undefined)
     const [again] = announce(client, n, { key: 5, event: EVENT_STARTED })
@@ -70,22 +70,22 @@ function setUp(lsd = true) {
     announce(client, n, { key: 5, event: EVENT_STOPPED })
     return `${response.seeders} seeders, ${response.leechers - 1} leechers: ${peers}`
   }
-  return { ...w, publish, announce, heard, seen }
+  return { ...w, publish, announce, announceDiscovered, seen: describeSwarm }
 }
 
 test('a discovered peer joins and leaves the swarm of a public torrent', () => {
   const w = setUp()
   w.publish(1, false)
-  assert.equal(w.heard(LAN_PEER, 1), 1)
+  assert.equal(w.announceDiscovered(LAN_PEER, 1), 1)
   assert.equal(w.seen(1), `0 seeders, 1 leechers: ${LAN_PEER}`)
-  assert.equal(w.heard(LAN_PEER, 1, EVENT_STOPPED), 1)
+  assert.equal(w.announceDiscovered(LAN_PEER, 1, EVENT_STOPPED), 1)
   assert.equal(w.seen(1), '0 seeders, 0 leechers: ')
 })
 
 test('returns a discovered private address only to private clients', () => {
   const w = setUp()
   w.publish(1, false)
-  w.heard(LAN_PEER, 1)
+  w.announceDiscovered(LAN_PEER, 1)
   assert.equal(w.seen(1, '10.1.2.3'), `0 seeders, 1 leechers: ${LAN_PEER}`)
   assert.equal(w.seen(1, '5.6.7.8'), '0 seeders, 1 leechers: ')
 })
@@ -93,11 +93,11 @@ test('returns a discovered private address only to private clients', () => {
 test('ignores discovered peers while lsd is off and for private or unknown torrents', () => {
   const off = setUp(false)
   off.publish(1, false)
-  assert.equal(off.heard(LAN_PEER, 1), 0)
+  assert.equal(off.announceDiscovered(LAN_PEER, 1), 0)
   assert.equal(off.count('localRefused'), 1)
   const w = setUp()
   w.publish(2, true)
-  assert.deepEqual([w.heard(LAN_PEER, 2), w.heard(LAN_PEER, 3)], [0, 0])
+  assert.deepEqual([w.announceDiscovered(LAN_PEER, 2), w.announceDiscovered(LAN_PEER, 3)], [0, 0])
   assert.equal(w.count('localRefused'), 2)
   assert.equal(w.seen(2), '0 seeders, 0 leechers: ')
 })
@@ -107,7 +107,7 @@ test('accepts discovered peers for an allow-listed torrent unless it is publishe
   const hashes = new Int32Array(Uint8Array.from([...hash20(3), ...hash20(4)]).buffer)
   changeAccess(w.replica.store, ALLOW, 'replace', 0, hashes)
   w.publish(4, true)
-  assert.deepEqual([w.heard(LAN_PEER, 3), w.heard(LAN_PEER, 4), w.heard(LAN_PEER, 5)], [1, 0, 0])
+  assert.deepEqual([w.announceDiscovered(LAN_PEER, 3), w.announceDiscovered(LAN_PEER, 4), w.announceDiscovered(LAN_PEER, 5)], [1, 0, 0])
   assert.equal(w.seen(3), `0 seeders, 1 leechers: ${LAN_PEER}`)
 })
 
@@ -115,21 +115,21 @@ test("a peer's own announce takes precedence over earlier and later discovery", 
   const w = setUp()
   w.publish(1, false)
   w.announce(LAN_PEER, 1, { event: EVENT_STARTED, left: 0n })
-  assert.deepEqual([w.heard(LAN_PEER, 1), w.heard(LAN_PEER, 1, EVENT_STOPPED)], [0, 0])
+  assert.deepEqual([w.announceDiscovered(LAN_PEER, 1), w.announceDiscovered(LAN_PEER, 1, EVENT_STOPPED)], [0, 0])
   assert.equal(w.seen(1), `1 seeders, 0 leechers: ${LAN_PEER}`)
   const other = '192.168.1.6'
-  assert.equal(w.heard(other, 1), 1)
+  assert.equal(w.announceDiscovered(other, 1), 1)
   w.announce(other, 1, { key: 2, event: EVENT_STARTED, left: 0n })
-  assert.equal(w.heard(other, 1, EVENT_STOPPED), 0)
+  assert.equal(w.announceDiscovered(other, 1, EVENT_STOPPED), 0)
   assert.equal(w.seen(1).split(':')[0], '2 seeders, 0 leechers')
 })
 
 test('ignores scrapes addressed to the BEP 14 group', () => {
   const w = setUp()
-  const connectionId = idOf(w.ask(v2(connect(1), { client: LAN_PEER, ...LSD })))
+  const connectionId = idOf(w.exchange(v2(connect(1), { client: LAN_PEER, ...LSD })))
   const scrape = encodeRequest({ kind: 'scrape', connectionId, transactionId: 2, infoHashes: [hash20(1)] })
-  assert.deepEqual(bare(w.ask(v2(scrape, { client: LAN_PEER, ...LSD }))), [])
-  assert.deepEqual(bare(w.ask(v2(scrape, { client: LAN_PEER }))), ['scrape 2'])
+  assert.deepEqual(describeResponses(w.exchange(v2(scrape, { client: LAN_PEER, ...LSD }))), [])
+  assert.deepEqual(describeResponses(w.exchange(v2(scrape, { client: LAN_PEER }))), ['scrape 2'])
 })
 
 test('with required passkeys, accepts multicast announces that have one and rejects discovered peers', () => {
@@ -142,12 +142,12 @@ test('with required passkeys, accepts multicast announces that have one and reje
   const { generation, passkeyKey } = credentialKeys(w.replica.store)
   const { number } = credentialNamed(w.replica.store, 'passkey', 'ada')!
   const passkey = encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null })
-  const ask = (url: string): string => {
+  const exchange = (url: string): string => {
     const more = { event: EVENT_STARTED, urlData: Buffer.from(url) }
     const [sent] = w.announce(LAN_PEER, 1, more, { to: GROUP, arrivedMs: w.clock[0]! })
-    return headed([sent!])[0]!.split(' ').at(-2)!
+    return describeSppResponses([sent!])[0]!.split(' ').at(-2)!
   }
-  assert.deepEqual([ask('/announce'), ask(`/announce?t=${passkey}`)], ['error', 'announce'])
-  assert.equal(w.heard('192.168.1.6', 1), 0)
+  assert.deepEqual([exchange('/announce'), exchange(`/announce?t=${passkey}`)], ['error', 'announce'])
+  assert.equal(w.announceDiscovered('192.168.1.6', 1), 0)
   assert.equal(w.count('localRefused'), 1)
 })

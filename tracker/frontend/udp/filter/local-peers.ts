@@ -30,7 +30,7 @@ export class LocalPeers {
   }
 
   /** True if datagram `i` is on behalf of a discovered peer and must be rejected. */
-  refuses(inbox: Inbox, i: number): boolean {
+  shouldReject(inbox: Inbox, i: number): boolean {
     if (!wasSentTo(inbox, i, GROUP_4, LSD_PORT) && !wasSentTo(inbox, i, GROUP_6, LSD_PORT)) return false
     const { lsd, passkeys } = this.store.settings
     if (!lsd || passkeys === 'required') return true

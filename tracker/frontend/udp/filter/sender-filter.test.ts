@@ -9,7 +9,7 @@ import { changeNetworks } from '../../../swarm/table/networks.ts'
 import { Store } from '../../../swarm/table/store.ts'
 import { Backlog } from './backlog.ts'
 import { counterBuffer, countsOf, DENIED_NETWORK, OVER_BUDGET, SERVED_LAST } from '../socket/counters.ts'
-import { Guard } from './sender-filter.ts'
+import { SenderFilter } from './sender-filter.ts'
 import { ADDRESS_WORDS, Inbox, ROUTE_WORDS } from '../socket/slots.ts'
 import { ANNOUNCE, EVENT_STOPPED } from '../protocol/constants.ts'
 
@@ -19,12 +19,12 @@ const times = <T>(length: number, one: (i: number) => T): T[] => Array.from({ le
 function setUp(family: 4 | 6, changesPerSecond = 1000) {
   const store = new Store(allocate(limitsFor(1 << 20, false), true))
   const counts = countsOf(counterBuffer())
-  const guard = new Guard(counts, store, { changesPerSecond, seed: 7, talkers: talkersBuffer() })
+  const senderFilter = new SenderFilter(counts, store, { changesPerSecond, seed: 7, talkers: talkersBuffer() })
   const [inbox, backlog] = [new Inbox(family, BATCH), new Backlog()]
   const from = new Uint8Array(inbox.from.buffer, inbox.from.byteOffset)
   const sent: string[] = []
   /** Sends one announce from each address and returns the addresses that are served in this iteration. */
-  const turn = (addresses: readonly string[], nowMs = 0, event = 0): string[] => {
+  const iterate = (addresses: readonly string[], nowMs = 0, event = 0): string[] => {
     addresses.forEach((text, i) => {
       const raw = parseNetwork(text)!.subarray(family === 4 ? 16 : 4)
       from.set(raw, i * ADDRESS_WORDS * 4 + (family === 4 ? 4 : 8))
@@ -33,28 +33,28 @@ function setUp(family: 4 | 6, changesPerSecond = 1000) {
       inbox.words[i * inbox.strideWords + 20] = event
       inbox.words[i * inbox.strideWords] = sent.push(text) - 1
     })
-    const n = guard.sort(inbox, addresses.length, addresses.length === BATCH, backlog, nowMs)
+    const n = senderFilter.filterBatch(inbox, addresses.length, addresses.length === BATCH, backlog, nowMs)
     const served = times(n, (i) => i).filter((i) => inbox.lengths[i * 16 + 14]! >= 0)
     return served.map((i) => sent[inbox.words[i * inbox.strideWords]!]!)
   }
-  const rest = (): string[] => {
+  const drainBacklog = (): string[] => {
     const served: string[] = []
-    while (backlog.count > 0) served.push(...turn([]))
+    while (backlog.count > 0) served.push(...iterate([]))
     return served
   }
-  const deny = (...networks: string[]): void => {
+  const dropDenied = (...networks: string[]): void => {
     changeNetworks(store, 'add', 0, Buffer.concat(networks.map((text) => parseNetwork(text)!)))
-    guard.refresh(0)
+    senderFilter.refresh(0)
   }
-  return { counts, turn, rest, deny }
+  return { counts, turn: iterate, rest: drainBacklog, dropDenied }
 }
 
 test('drops datagrams from denied networks, including IPv4 clients on a dual-stack socket', () => {
   const four = setUp(4)
-  four.deny('192.0.2.0/24')
+  four.dropDenied('192.0.2.0/24')
   assert.deepEqual(four.turn(['192.0.2.7', '192.0.3.7', '10.0.0.1']), ['192.0.3.7', '10.0.0.1'])
   const both = setUp(6)
-  both.deny('192.0.2.0/24', '2001:db8::/32')
+  both.dropDenied('192.0.2.0/24', '2001:db8::/32')
   const served = both.turn(['192.0.2.7', '2001:db8::7', '2001:db9::7', '10.0.0.1'])
   assert.deepEqual(served, ['2001:db9::7', '10.0.0.1'])
   assert.equal(both.counts[DENIED_NETWORK], 2)
@@ -69,21 +69,21 @@ for (const family of [4, 6] as const) {
     ['one network', times(100, (i) => address(20, 0, i))],
   ] as const)
     test(`defers a flood from ${what} behind other clients and drops nothing while it fits (IPv${family})`, () => {
-      const { turn, rest, counts } = setUp(family)
-      const served = turn(flood)
+      const { turn: iterate, rest: drainBacklog, counts } = setUp(family)
+      const served = iterate(flood)
       const honest = times(28, (i) => address(10, i))
-      const now = turn([...flood, ...honest])
+      const now = iterate([...flood, ...honest])
       assert.deepEqual(now.slice(4), honest)
-      assert.deepEqual([...served, ...now.slice(0, 4), ...rest()], [...flood, ...flood])
+      assert.deepEqual([...served, ...now.slice(0, 4), ...drainBacklog()], [...flood, ...flood])
       assert.ok(counts[SERVED_LAST]! > 100)
-      assert.deepEqual(turn([...flood.slice(0, 10), ...honest], 10_000).length, 38, 'a former flooder is served normally')
+      assert.deepEqual(iterate([...flood.slice(0, 10), ...honest], 10_000).length, 38, 'a former flooder is served normally')
     })
 
   test(`drops only the heaviest senders' datagrams and none from a busy shared address (IPv${family})`, () => {
-    const { turn, rest, counts } = setUp(family)
+    const { turn: iterate, rest: drainBacklog, counts } = setUp(family)
     const shared = address(30, 1)
     const batch = [...times(BATCH - 1, (i) => address(20, i % 8)), shared]
-    const served = [...times(300, (ms) => turn(batch, ms)).flat(), ...rest()]
+    const served = [...times(300, (ms) => iterate(batch, ms)).flat(), ...drainBacklog()]
     assert.equal(served.filter((text) => text === shared).length, 300)
     assert.ok(counts[OVER_BUDGET]! > 10_000)
     assert.equal(served.length + counts[OVER_BUDGET]!, 300 * BATCH)
@@ -91,11 +91,11 @@ for (const family of [4, 6] as const) {
 }
 
 test("a stopped announce does not overtake the sender's deferred ones, and stale datagrams are dropped", () => {
-  const { turn, counts } = setUp(4)
+  const { turn: iterate, counts } = setUp(4)
   const client = '198.51.100.1'
-  turn([...times(BATCH - 4, () => '192.0.2.7'), ...times(4, () => client)])
-  assert.ok(!turn([client], 600, EVENT_STOPPED).includes(client))
-  assert.deepEqual(turn([], 5000), [])
+  iterate([...times(BATCH - 4, () => '192.0.2.7'), ...times(4, () => client)])
+  assert.ok(!iterate([client], 600, EVENT_STOPPED).includes(client))
+  assert.deepEqual(iterate([], 5000), [])
   assert.ok(counts[OVER_BUDGET]! > 0)
 })
 
@@ -107,7 +107,7 @@ test('the backlog preserves each datagram and its routing data across wraparound
   const [inbox, backlog] = [new Inbox(6, 2, undefined, { routeWords: ROUTE_WORDS }), new Backlog()]
   const slot = (i: number) => [
     inbox.bytes.subarray(i * inbox.strideWords * 4).subarray(0, inbox.lengths[i * 16 + 14]),
-    ...[inbox.from, inbox.control, inbox.ways].map((all) =>
+    ...[inbox.from, inbox.control, inbox.routes].map((all) =>
       all.subarray((i * all.length) / 2, ((i + 1) * all.length) / 2),
     ),
   ]

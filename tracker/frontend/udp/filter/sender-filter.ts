@@ -17,18 +17,18 @@ import { ANNOUNCE, isEndAnnounce } from '../protocol/constants.ts'
  * A batch of at least QUEUED datagrams indicates queueing. Senders are then tracked for WATCH_MS
  * milliseconds.
  */
-const QUEUED = 16
-const WATCH_MS = 20_000
+const QUEUEING_BATCH_SIZE = 16
+const TRACK_SENDERS_MS = 20_000
 /** Interval at which a sender's count ("level") is halved, in milliseconds. */
 const EPOCH_MS = 500
 /** Senders up to this level are served at once. A datagram costs 1, plus 1 per 256 bytes. */
-const MAX_LIGHT_LEVEL = 3
+const MAX_LIGHT_SCORE = 3
 /**
  * Cost of heavy senders' datagrams served per iteration: SHARE if the socket is drained, PRESSED_SHARE if
  * more are queued in it.
  */
-const SHARE = 32
-const PRESSED_SHARE = 4
+const HEAVY_QUOTA = 32
+const HEAVY_QUOTA_UNDER_LOAD = 4
 /**
  * Maximum time in the backlog, in milliseconds. Within it, a level above MAX_LIGHT_LEVEL has not decayed to
  * 0.
@@ -42,16 +42,16 @@ const MAPPED = -65536
 
 const costOf = (bytes: number): number => 1 + (bytes >> 8)
 
-export type GuardOptions = {
+export type SenderFilterOptions = {
   /** Changes per second above which the busiest senders are rate-limited. 0 disables rate limiting. */
   readonly changesPerSecond: number
   readonly seed: number
   readonly talkers: SharedArrayBuffer
 }
 
-export class Guard {
+export class SenderFilter {
   /** The rate limiter for changes. Null disables both rate limiting and deferral. */
-  readonly changes: RateLimiter | null
+  readonly rateLimiter: RateLimiter | null
   private readonly talkers: TopTalkers
   private readonly senders: SenderCounters
   private readonly denied: DeniedNetworks
@@ -61,10 +61,10 @@ export class Guard {
   private a1 = 0
   private sampleIndex = 0
 
-  constructor(counts: Counts, store: Store, { changesPerSecond, seed, talkers }: GuardOptions) {
+  constructor(counts: Counts, store: Store, { changesPerSecond, seed, talkers }: SenderFilterOptions) {
     this.counts = counts
     this.denied = new DeniedNetworks(store)
-    this.changes = createRateLimiter(changesPerSecond, seed | 1)
+    this.rateLimiter = createRateLimiter(changesPerSecond, seed | 1)
     this.senders = new SenderCounters(~seed | 1, EPOCH_MS)
     this.talkers = new TopTalkers(talkers)
   }
@@ -80,20 +80,20 @@ export class Guard {
    * the backlog. `more` is true if further datagrams are queued in the socket. Returns the number of slots to
    * process.
    */
-  sort(inbox: Inbox, n: number, more: boolean, backlog: Backlog, nowMs: number): number {
-    if (this.denied.hasEntries) this.deny(inbox, n)
-    if (n >= QUEUED && this.changes !== null) this.queuedMs = nowMs
-    let share = more ? PRESSED_SHARE : SHARE
-    if (nowMs - this.queuedMs < WATCH_MS) {
+  filterBatch(inbox: Inbox, n: number, more: boolean, backlog: Backlog, nowMs: number): number {
+    if (this.denied.hasEntries) this.dropDenied(inbox, n)
+    if (n >= QUEUEING_BATCH_SIZE && this.rateLimiter !== null) this.queuedMs = nowMs
+    let quota = more ? HEAVY_QUOTA_UNDER_LOAD : HEAVY_QUOTA
+    if (nowMs - this.queuedMs < TRACK_SENDERS_MS) {
       this.senders.setTime(nowMs)
-      share = this.deferHeavySenders(inbox, n, backlog, share, nowMs)
+      quota = this.deferHeavySenders(inbox, n, backlog, quota, nowMs)
     }
     if (n > 0) this.sample(inbox, n)
     const { lengths, slots } = inbox
     let i = 0
-    for (; share > 0 && backlog.count > 0 && i < slots; i++) {
+    for (; quota > 0 && backlog.count > 0 && i < slots; i++) {
       if (i < n && lengths[i * 16 + 14]! >= 0) continue
-      if (backlog.shift(inbox, i, nowMs) <= MAX_WAIT_MS) share -= costOf(lengths[i * 16 + 14]!)
+      if (backlog.shift(inbox, i, nowMs) <= MAX_WAIT_MS) quota -= costOf(lengths[i * 16 + 14]!)
       else {
         lengths[i * 16 + 14] = DROPPED
         this.counts[OVER_BUDGET]!++
@@ -102,9 +102,9 @@ export class Guard {
     return Math.max(i, n)
   }
 
-  private deny(inbox: Inbox, n: number): void {
+  private dropDenied(inbox: Inbox, n: number): void {
     for (let i = 0; i < n; i++) {
-      if (!this.deniedAt(inbox, i, this.readAddress(inbox, i))) continue
+      if (!this.isDenied(inbox, i, this.readAddress(inbox, i))) continue
       inbox.lengths[i * 16 + 14] = DROPPED
       this.counts[DENIED_NETWORK]!++
     }
@@ -114,25 +114,25 @@ export class Guard {
    * Defers heavy senders' datagrams. Those within `share` stay in place if the backlog is empty. Returns the
    * unused share.
    */
-  private deferHeavySenders(inbox: Inbox, n: number, backlog: Backlog, share: number, nowMs: number): number {
+  private deferHeavySenders(inbox: Inbox, n: number, backlog: Backlog, quota: number, nowMs: number): number {
     const { lengths } = inbox
-    let left = share
+    let left = quota
     for (let i = 0; i < n; i++) {
       if (lengths[i * 16 + 14]! < 0) continue
       const cost = costOf(lengths[i * 16 + 14]!)
       const v6 = this.readAddress(inbox, i)
-      const level = this.senders.charge(this.a0, this.a1, v6, cost)
+      const score = this.senders.charge(this.a0, this.a1, v6, cost)
       // Keep the order: this sender may have a deferred announce that would undo this one, even if its level
       // has since decayed.
-      const overtakes = level > cost && backlog.count > 0 && isEndAnnounce(inbox, i)
-      if (level <= MAX_LIGHT_LEVEL && !overtakes) continue
+      const overtakes = score > cost && backlog.count > 0 && isEndAnnounce(inbox, i)
+      if (score <= MAX_LIGHT_SCORE && !overtakes) continue
       if (left > 0 && backlog.count === 0) {
         left -= cost
         continue
       }
-      const kept = backlog.push(inbox, i, level, nowMs)
-      lengths[i * 16 + 14] = kept ? DEFERRED : DROPPED
-      this.counts[kept ? SERVED_LAST : OVER_BUDGET]!++
+      const queued = backlog.push(inbox, i, score, nowMs)
+      lengths[i * 16 + 14] = queued ? DEFERRED : DROPPED
+      this.counts[queued ? SERVED_LAST : OVER_BUDGET]!++
     }
     return left
   }
@@ -146,9 +146,9 @@ export class Guard {
     const { a0, a1 } = this
     const dropped = inbox.lengths[i * 16 + 14] === DROPPED
     const action =
-      dropped && this.deniedAt(inbox, i, v6)
+      dropped && this.isDenied(inbox, i, v6)
         ? DENIED
-        : dropped || this.changes?.isLimited(a0, a1, v6) === true
+        : dropped || this.rateLimiter?.isLimited(a0, a1, v6) === true
           ? RATE_LIMITED
           : SERVED
     this.talkers.network(a0, a1, v6, weight, action)
@@ -173,7 +173,7 @@ export class Guard {
     return false
   }
 
-  private deniedAt({ from }: Inbox, i: number, v6: boolean): boolean {
+  private isDenied({ from }: Inbox, i: number, v6: boolean): boolean {
     const f = i * ADDRESS_WORDS
     return v6
       ? this.denied.denies6(this.a0, this.a1, from[f + 4]!, from[f + 5]!)

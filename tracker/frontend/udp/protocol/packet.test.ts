@@ -21,10 +21,10 @@ const raw = (text: string): Uint8Array => (text.includes(':') ? parseIPv6(text) 
 /** Creates a tracker whose changes are applied when `commit` is called, with helpers that act as clients. */
 function tracker(
   settings: Partial<Settings> = {},
-  options: { answerBytes?: number; parked?: number; details?: boolean; budget?: RateLimiter } = {},
+  options: { maxResponseBytes?: number; pendingCount?: number; recordsDetails?: boolean; rateLimiter?: RateLimiter } = {},
 ) {
-  const replica = new LocalReplica(16 << 20, settings, options.details)
-  const producer = producerBuffers(options.parked ?? 256, 256)
+  const replica = new LocalReplica(16 << 20, settings, options.recordsDetails)
+  const producer = producerBuffers(options.pendingCount ?? 256, 256)
   replica.serve(producer)
   const bench = packetBench(replica.buffers, { producer, requestTimeoutMs: 3500, ...options })
   const connect = (from: string): Uint8Array => {
@@ -54,21 +54,21 @@ function tracker(
     response === null ? null : (decodeUdpResponse(response, family(from)) as UdpResponse)
   const commit = () => {
     bench.ring.publish()
-    bench.touches.publish()
+    bench.refreshes.publish()
     replica.step()
   }
-  const ask = (from: string, fields: Partial<AnnounceRequest> = {}): UdpResponse | null => {
+  const exchange = (from: string, fields: Partial<AnnounceRequest> = {}): UdpResponse | null => {
     const now = decode(from, bench.handle(bytes(from, fields), raw(from), 1))
     if (now !== null) return now
     commit()
     return decode(from, bench.resolve(APPLIED))
   }
   const peers = (from: string, fields: Partial<AnnounceRequest> = {}): string[] => {
-    const response = ask(from, fields)
+    const response = exchange(from, fields)
     assert.equal(response?.kind, 'announce')
     return response!.kind === 'announce' ? response!.peers.map((p) => `${p.address}:${p.port}`).sort() : []
   }
-  return { replica, bench, bytes, ask, peers, decode, commit }
+  return { replica, bench, bytes, exchange, peers, decode, commit }
 }
 
 const count = (bench: PacketBench, name: UdpCounter): number => bench.counts[UDP_COUNTERS.indexOf(name)]!
@@ -94,11 +94,11 @@ test('ignores the `ip` field', () => {
 })
 
 test('returns peers to a client with port 0 but does not store it', () => {
-  const { peers, ask, bench } = tracker()
+  const { peers, exchange, bench } = tracker()
   peers('5.6.7.8', { port: 1 })
   assert.deepEqual(peers('5.6.7.9', { port: 0 }), ['5.6.7.8:1'])
   assert.deepEqual(peers('5.6.7.9', { port: 0, infoHash: hash20(2) }), [])
-  assert.equal(ask('5.6.7.9', { port: 0, event: 3 })?.kind, 'announce')
+  assert.equal(exchange('5.6.7.9', { port: 0, event: 3 })?.kind, 'announce')
   assert.deepEqual(peers('5.6.7.8', { port: 1, event: 0 }), [])
   assert.equal(count(bench, 'pending'), 1)
 })
@@ -128,14 +128,14 @@ test('responds to a refresh at once, without a change and with one refresh word 
 })
 
 test('commits every announce with an event, because the local table may be behind', () => {
-  const { ask, bench, replica } = tracker()
-  const stopped = ask('5.6.7.8', { event: 3 })
+  const { exchange, bench, replica } = tracker()
+  const stopped = exchange('5.6.7.8', { event: 3 })
   assert.ok(stopped?.kind === 'announce' && stopped.leechers === 0)
   assert.equal(count(bench, 'pending'), 1)
-  ask('5.6.7.8', { event: 2 })
-  ask('5.6.7.8', { event: 2 })
-  ask('5.6.7.8', { event: 1, left: 0n })
-  const again = ask('5.6.7.8', { event: 1, left: 0n })
+  exchange('5.6.7.8', { event: 2 })
+  exchange('5.6.7.8', { event: 2 })
+  exchange('5.6.7.8', { event: 1, left: 0n })
+  const again = exchange('5.6.7.8', { event: 1, left: 0n })
   assert.ok(again?.kind === 'announce' && again.seeders === 1)
   assert.equal(count(bench, 'pending'), 5)
   assert.equal(replica.store.counter('joins'), 1)
@@ -143,9 +143,9 @@ test('commits every announce with an event, because the local table may be behin
 })
 
 test('a client that sends a new key with every announce, like aria2, refreshes without a change', () => {
-  const { ask, peers, bench, replica, commit } = tracker()
+  const { exchange, peers, bench, replica, commit } = tracker()
   for (let key = 1; key <= 50; key++) {
-    const response = ask('5.6.7.8', { key, event: key === 1 ? 2 : 0 })
+    const response = exchange('5.6.7.8', { key, event: key === 1 ? 2 : 0 })
     assert.ok(response?.kind === 'announce' && response.leechers === 1, 'the peer is counted once')
     commit()
     for (let step = 0; step < 16; step++) replica.advance(1000)
@@ -156,21 +156,21 @@ test('a client that sends a new key with every announce, like aria2, refreshes w
 })
 
 test('rejects a pending announce whose torrent gets denied, but still removes a stopping peer', () => {
-  const { ask, bench, bytes, replica, decode, commit } = tracker()
-  ask('5.6.7.8')
+  const { exchange, bench, bytes, replica, decode, commit } = tracker()
+  exchange('5.6.7.8')
   assert.equal(bench.handle(bytes('5.6.7.9', { port: 2 }), raw('5.6.7.9'), 1), null)
   replica.propose(accessEntry(DENY, 'add', 0, hash20(1)))
   commit()
   assert.match(errorMessageOf(decode('5.6.7.9', bench.resolve(APPLIED))), /not allowed/)
-  assert.match(errorMessageOf(ask('5.6.7.9', { port: 2 })), /not allowed/)
+  assert.match(errorMessageOf(exchange('5.6.7.9', { port: 2 })), /not allowed/)
   assert.equal(count(bench, 'pending'), 2)
-  assert.match(errorMessageOf(ask('5.6.7.8', { event: 3 })), /not allowed/)
+  assert.match(errorMessageOf(exchange('5.6.7.8', { event: 3 })), /not allowed/)
   assert.equal(count(bench, 'pending'), 3)
   assert.equal(replica.store.counter('leaves'), 1)
 })
 
 test('numwant is the default if negative, and is capped by the response size in both families', () => {
-  const { peers } = tracker({ numwantMax: 1000, numwantDefault: 7 }, { answerBytes: 576 })
+  const { peers } = tracker({ numwantMax: 1000, numwantDefault: 7 }, { maxResponseBytes: 576 })
   for (let i = 0; i < 120; i++) {
     peers(`5.6.8.${i}`, { port: 1 })
     peers(`2a00::${(i + 1).toString(16)}`, { port: 1 })
@@ -186,20 +186,20 @@ test('numwant is the default if negative, and is capped by the response size in 
 test('rejects and counts bogon addresses, and private addresses where they are disabled', () => {
   const off = tracker({ allowPrivate: 'off' })
   assert.equal(
-    errorMessageOf(off.ask('192.168.1.2')),
+    errorMessageOf(off.exchange('192.168.1.2')),
     '192.168.1.2 is a private IP address, which this tracker does not accept',
   )
   assert.equal(
-    errorMessageOf(off.ask('fd00::1')),
+    errorMessageOf(off.exchange('fd00::1')),
     'fd00:0:0:0:0:0:0:1 is a private IP address, which this tracker does not accept',
   )
-  assert.equal(off.ask('5.6.7.8')?.kind, 'announce')
+  assert.equal(off.exchange('5.6.7.8')?.kind, 'announce')
   const auto = tracker({ allowPrivate: 'auto' })
   auto.peers('192.168.1.2')
   assert.deepEqual(auto.peers('5.6.7.8'), [], 'a public client gets no private peers')
   assert.deepEqual(auto.peers('192.168.1.3'), ['192.168.1.2:6881', '5.6.7.8:6881'])
   for (const from of ['0.1.2.3', '224.0.0.1', '255.255.255.255', 'ff02::1'])
-    assert.match(errorMessageOf(auto.ask(from)), /is not a valid peer address/)
+    assert.match(errorMessageOf(auto.exchange(from)), /is not a valid peer address/)
   for (const [bench, refused] of [
     [off.bench, 2],
     [auto.bench, 4],
@@ -208,11 +208,11 @@ test('rejects and counts bogon addresses, and private addresses where they are d
 })
 
 test('jitters the interval between 90 and 100 %', () => {
-  const { bench, ask } = tracker()
+  const { bench, exchange } = tracker()
   bench.begin(0, 1000)
   const seen = new Set<number>()
   for (let i = 0; i < 500; i++) {
-    const response = ask('5.6.7.8', { event: 0 })
+    const response = exchange('5.6.7.8', { event: 0 })
     assert.ok(
       response?.kind === 'announce' && response.intervalSeconds > 900 && response.intervalSeconds <= 1000,
     )
@@ -222,8 +222,8 @@ test('jitters the interval between 90 and 100 %', () => {
 })
 
 test('gives rate-limited clients a short, jittered interval', () => {
-  const budget = Object.assign(new RateLimiter(1, 1), { admit: () => false })
-  const { bench, bytes, decode } = tracker({}, { budget })
+  const rateLimiter = Object.assign(new RateLimiter(1, 1), { admit: () => false })
+  const { bench, bytes, decode } = tracker({}, { rateLimiter })
   const seen = new Set<number>()
   for (let port = 1; port <= 200; port++) {
     const response = decode('5.6.7.8', bench.handle(bytes('5.6.7.8', { port }), raw('5.6.7.8'), 1))
@@ -237,7 +237,7 @@ test('gives rate-limited clients a short, jittered interval', () => {
 })
 
 test('sends an error for a rejected change and nothing for an unknown or timed-out one, and frees each slot', () => {
-  const { bench, bytes, decode } = tracker({}, { parked: 4 })
+  const { bench, bytes, decode } = tracker({}, { pendingCount: 4 })
   const from = '5.6.7.8'
   const sendChange = (port: number) => bench.handle(bytes(from, { port }), raw(from), 1)
   for (let port = 1; port <= 5; port++) assert.equal(sendChange(port), null)
@@ -247,9 +247,9 @@ test('sends an error for a rejected change and nothing for an unknown or timed-o
   bench.begin(3501, 1800)
   assert.equal(bench.resolve(APPLIED), null)
   assert.equal(count(bench, 'pendingTimedOut'), 1)
-  assert.equal(bench.parked, 0)
+  assert.equal(bench.pendingCount, 0)
   for (let port = 1; port <= 3; port++) sendChange(port)
-  assert.equal(bench.parked, 3)
+  assert.equal(bench.pendingCount, 3)
   bench.begin(3501, 1800, true)
   assert.match(
     errorMessageOf(decode(from, bench.handle(bytes(from, { port: 9 }), raw(from), 1))),
@@ -258,8 +258,8 @@ test('sends an error for a rejected change and nothing for an unknown or timed-o
 })
 
 test('responds to a scrape in order, with as many torrents as BEP 15 and the response size allow', () => {
-  const { bench, ask, decode, bytes } = tracker()
-  ask('5.6.7.8', { infoHash: hash20(40), left: 0n })
+  const { bench, exchange, decode, bytes } = tracker()
+  exchange('5.6.7.8', { infoHash: hash20(40), left: 0n })
   const id = new DataView(bytes('5.6.7.8', {}).buffer).getBigUint64(0)
   const infoHashes = Array.from({ length: 74 }, (_, i) => hash20(i))
   const request = encodeRequest({ kind: 'scrape', connectionId: id, transactionId: 3, infoHashes })
@@ -268,14 +268,14 @@ test('responds to a scrape in order, with as many torrents as BEP 15 and the res
   for (const [i, counts] of response.counts.entries()) assert.equal(counts.seeders, i === 40 ? 1 : 0)
   const ragged = decode('5.6.7.8', bench.handle(request.subarray(0, 16 + 20 + 19), raw('5.6.7.8'), 1))
   assert.ok(ragged?.kind === 'scrape' && ragged.counts.length === 1)
-  const small = tracker({}, { answerBytes: 576 })
+  const small = tracker({}, { maxResponseBytes: 576 })
   const cut = small.decode('5.6.7.8', small.bench.handle(request, raw('5.6.7.8'), 1))
   assert.ok(cut?.kind === 'scrape' && cut.counts.length === 47, 'the number of torrents that fit in 576 bytes')
 })
 
 test('copies peer details into the change record when the table stores them', () => {
-  const { ask, replica, bench } = tracker({}, { details: true })
-  ask('5.6.7.8', { peerId: hash20(5), key: 1, port: 77 })
+  const { exchange, replica, bench } = tracker({}, { recordsDetails: true })
+  exchange('5.6.7.8', { peerId: hash20(5), key: 1, port: 77 })
   const words = new Uint8Array(bench.ring.words.buffer, bench.ring.words.byteOffset)
   assert.deepEqual([...words.subarray(44, 64)], [...hash20(5)])
   assert.equal(replica.store.peerCount, 1)
@@ -293,7 +293,7 @@ test('random datagrams cause no exception, oversized response or leaked pending 
     if (length === 99) bytes.fill(bytes[17]! & 3, 17, 37)
     fuzzDatagram(bench, bytes.subarray(0, length))
   }
-  while (bench.bench.parked > 0) {
+  while (bench.bench.pendingCount > 0) {
     bench.replica.step()
     bench.bench.resolve(APPLIED)
   }

@@ -5,7 +5,7 @@
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
 import { type RateLimiter, RATE_LIMITED_INTERVAL_SECONDS } from '../../../ratelimit/rate-limiter.ts'
-import { Gate } from '../../auth/authenticator.ts'
+import { Authenticator } from '../../auth/authenticator.ts'
 import { ADMITTED, MISSING_OVER_UDP } from '../../auth/rejections.ts'
 import {
   addressClass4,
@@ -43,15 +43,15 @@ import {
   PRIVATE_ANNOUNCES,
   REFRESHES_DROPPED,
   REFRESHES_QUEUED,
-  REFUSALS,
-  REFUSED_ADDRESS,
+  REJECTED_CHANGES,
+  REJECTED_ADDRESS,
   REJECTED_PASSKEY,
   SCRAPES,
   TOO_SHORT,
-  UNKNOWNS,
+  UNKNOWN_OUTCOMES,
 } from '../socket/counters.ts'
 import { AUTH_ERRORS, UdpPasskeys } from './passkeys.ts'
-import type { Pending } from './pending.ts'
+import type { PendingCommits } from './pending.ts'
 import { ADDRESS_WORDS, type Inbox, type Outbox } from '../socket/slots.ts'
 import * as bep15 from './constants.ts'
 
@@ -64,82 +64,82 @@ const ONLY4 = 1
 const ONLY6 = 2
 
 const message = (text: string): Uint8Array => new TextEncoder().encode(text)
-const CUT_SHORT = message('truncated announce or scrape request')
+const TRUNCATED = message('truncated announce or scrape request')
 const UNKNOWN_ACTION = message('unknown action')
 const NOT_ALLOWED = message('info_hash not allowed')
 const TRY_AGAIN = message('tracker cannot store this now, try again')
 
-export type PacketParts = {
+export type PacketHandlerOptions = {
   readonly store: Store
   readonly announcer: Announcer
   readonly ids: ConnectionIds
   readonly ring: ChangeRing
-  readonly touches: WordRing
-  readonly pending: Pending
+  readonly refreshes: WordRing
+  readonly pending: PendingCommits
   readonly counts: Counts
   /** Seed for the interval jitter. Any number works. */
   readonly seed: number
   /** Maximum response size in bytes. Must be even. */
-  readonly answerBytes: number
+  readonly maxResponseBytes: number
   /** A request that waits for its commit gets no response after this many milliseconds. */
   readonly requestTimeoutMs: number
   /** The rate limiter for changes. Null disables rate limiting. */
-  readonly budget: RateLimiter | null
+  readonly rateLimiter: RateLimiter | null
 }
 
-export class Packets {
+export class PacketHandler {
   declare private readonly store: Store
   declare private readonly announcer: Announcer
   declare private readonly ids: ConnectionIds
   declare private readonly ring: ChangeRing
-  declare private readonly touches: WordRing
-  declare private readonly pending: Pending
+  declare private readonly refreshes: WordRing
+  declare private readonly pending: PendingCommits
   declare private readonly counts: Counts
   declare private readonly requestTimeoutMs: number
-  declare private readonly budget: RateLimiter | null
+  declare private readonly rateLimiter: RateLimiter | null
   declare private readonly maxPeers4: number
   declare private readonly maxPeers6: number
   declare private readonly maxScrapeHashes: number
-  declare private readonly gate: Gate
+  declare private readonly authenticator: Authenticator
   declare private readonly passkeys: UdpPasskeys
   /** The passkey mode (the `passkeys` setting). */
   private currentPasskeyMode = PASSKEYS_OFF
   /** True if change records include peer_id, key and transfer totals. */
-  private details = false
+  private recordsDetails = false
   /** Set by `handle` if the swarm was being written. The caller should retry the datagram shortly. */
-  putOff = false
+  postponed = false
   /** Set by the caller for a retry, so that the datagram is not counted twice. */
-  again = false
+  isRetry = false
   /**
    * Set by the caller for the last retry. If the swarm is still busy, the announce is committed as a change.
    */
-  insists = false
-  declare readonly ahead: UdpPrefetcher
+  isLastRetry = false
+  declare readonly prefetcher: UdpPrefetcher
   declare private random: number
   private nowMs = 0
   private intervalSeconds = 1800
   private storeFull = false
-  private refusePrivate = false
+  private rejectPrivate = false
   private numwantDefault = 50
-  private want4 = 200
-  private want6 = 200
+  private numwantMax4 = 200
+  private numwantMax6 = 200
 
-  constructor(parts: PacketParts) {
+  constructor(parts: PacketHandlerOptions) {
     this.store = parts.store
     this.announcer = parts.announcer
     this.ids = parts.ids
     this.ring = parts.ring
-    this.touches = parts.touches
+    this.refreshes = parts.refreshes
     this.pending = parts.pending
     this.counts = parts.counts
     this.requestTimeoutMs = parts.requestTimeoutMs
-    this.budget = parts.budget
-    this.maxPeers4 = Math.floor((parts.answerBytes - 20) / 6)
-    this.maxPeers6 = Math.floor((parts.answerBytes - 20) / 18)
-    this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, Math.floor((parts.answerBytes - 8) / 12))
-    this.ahead = new UdpPrefetcher(parts)
-    this.gate = new Gate(parts.store)
-    this.passkeys = new UdpPasskeys(parts.store, this.gate)
+    this.rateLimiter = parts.rateLimiter
+    this.maxPeers4 = Math.floor((parts.maxResponseBytes - 20) / 6)
+    this.maxPeers6 = Math.floor((parts.maxResponseBytes - 20) / 18)
+    this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, Math.floor((parts.maxResponseBytes - 8) / 12))
+    this.prefetcher = new UdpPrefetcher(parts)
+    this.authenticator = new Authenticator(parts.store)
+    this.passkeys = new UdpPasskeys(parts.store, this.authenticator)
     this.random = parts.seed | 0 || 88172645
     this.readSettings()
   }
@@ -154,22 +154,22 @@ export class Packets {
     this.storeFull = storeFull
     // Workers start before the cluster is bootstrapped. Until then all settings are zero and no client would
     // get peers.
-    if (this.want4 === 0) this.readSettings()
+    if (this.numwantMax4 === 0) this.readSettings()
     this.ids.refresh(graceWindows, nowMs)
-    this.budget?.update(nowMs, this.pending.count)
+    this.rateLimiter?.update(nowMs, this.pending.count)
   }
 
   /** Reloads the replicated settings. Call twice per second. */
   readSettings(): void {
-    this.gate.refresh()
-    this.currentPasskeyMode = this.gate.mode
-    this.details = this.currentPasskeyMode !== PASSKEYS_OFF || this.store.buffers.limits.details
+    this.authenticator.refresh()
+    this.currentPasskeyMode = this.authenticator.mode
+    this.recordsDetails = this.currentPasskeyMode !== PASSKEYS_OFF || this.store.buffers.limits.details
     const { numwantDefault, numwantMax, allowPrivate } = this.store.settings
     this.numwantDefault = numwantDefault
-    this.want4 = Math.min(numwantMax, this.maxPeers4)
-    this.want6 = Math.min(numwantMax, this.maxPeers6)
-    this.refusePrivate = allowPrivate === 'off'
-    if (this.budget !== null) this.budget.maxChangesPerAddress = maxPeersPerAddress(this.store)
+    this.numwantMax4 = Math.min(numwantMax, this.maxPeers4)
+    this.numwantMax6 = Math.min(numwantMax, this.maxPeers6)
+    this.rejectPrivate = allowPrivate === 'off'
+    if (this.rateLimiter !== null) this.rateLimiter.maxChangesPerAddress = maxPeersPerAddress(this.store)
   }
 
   /**
@@ -185,7 +185,7 @@ export class Packets {
   }
 
   /** Records that connect requests are being served without a lease. */
-  lend(): void {
+  noteUnleasedConnects(): void {
     this.ids.markProvisional()
   }
 
@@ -243,11 +243,11 @@ export class Packets {
       return 0
     }
     if (action === ANNOUNCE) {
-      this.ahead.take(i)
-      if (length < ANNOUNCE_BYTES) return this.writeError(outbox, words[w + 3]!, CUT_SHORT, MALFORMED)
+      this.prefetcher.applyHints(i)
+      if (length < ANNOUNCE_BYTES) return this.writeError(outbox, words[w + 3]!, TRUNCATED, MALFORMED)
       if (this.currentPasskeyMode !== PASSKEYS_OFF) {
-        const why = this.passkeys.judge(inbox, i)
-        if (why !== ADMITTED) return this.writeAuthError(outbox, words[w + 3]!, why)
+        const reason = this.passkeys.authenticate(inbox, i)
+        if (reason !== ADMITTED) return this.writeAuthError(outbox, words[w + 3]!, reason)
       }
       return this.announce(inbox, i, outbox, socket, a0, a1, a2, a3, v6)
     }
@@ -271,11 +271,11 @@ export class Packets {
     const transaction = words[w + 3]!
     const port = inbox.halves[w * 2 + 48]!
     const kind = v6 ? addressClass6(a0, a1, a2, a3) : addressClass4(a0)
-    if (!this.again) this.count(kind)
-    if (kind === BOGON || (kind === PRIVATE && this.refusePrivate))
-      return this.badAddress(outbox, transaction, addressRejectionMessage(kind, v6, [a0, a1, a2, a3]))
+    if (!this.isRetry) this.count(kind)
+    if (kind === BOGON || (kind === PRIVATE && this.rejectPrivate))
+      return this.writeAddressError(outbox, transaction, addressRejectionMessage(kind, v6, [a0, a1, a2, a3]))
 
-    const maxPeers = v6 ? this.want6 : this.want4
+    const maxPeers = v6 ? this.numwantMax6 : this.numwantMax4
     const numwant = swap(words[w + 23]!)
     let want = numwant < 0 ? this.numwantDefault : numwant
     if (want > maxPeers) want = maxPeers
@@ -291,7 +291,7 @@ export class Packets {
     const ring = this.ring.words
     const at = this.ring.at(this.ring.tail)
     ring[at + 1] = a0 | 0
-    if (v6) this.restOf6(ring, at, a1, a2, a3)
+    if (v6) this.writeIpv6Tail(ring, at, a1, a2, a3)
     ring[at + 5] = words[w + 4]!
     ring[at + 6] = words[w + 5]!
     ring[at + 7] = words[w + 6]!
@@ -306,7 +306,7 @@ export class Packets {
       words[w + 13]!,
       key,
     )
-    if (this.details) word0 |= this.passkeys.writeDetails(ring, at, words, w)
+    if (this.recordsDetails) word0 |= this.passkeys.writeDetails(ring, at, words, w)
     ring[at] = word0
 
     const families = v6 ? ONLY6 : ONLY4
@@ -315,12 +315,12 @@ export class Packets {
     if (decision === REFRESH) this.queueRefresh()
     else if (decision === DENIED) return this.writeError(outbox, transaction, NOT_ALLOWED, DENIALS)
     else if (decision !== NONE) {
-      if (decision === BUSY && !this.insists) return this.postpone()
+      if (decision === BUSY && !this.isLastRetry) return this.postpone()
       if (port !== 0 && this.mayChange(a0, a1, v6, words[w + 5]!))
         return this.awaitCommit(inbox, i, outbox, socket, transaction, want, families)
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
       if (!this.announcer.buildResponse(ring, at, want, families, outbox.halves, o * 2 + 10))
-        return this.insists ? 0 : this.postpone()
+        return this.isLastRetry ? 0 : this.postpone()
       if (port !== 0) return this.respondRateLimited(outbox, o, transaction)
     }
     return this.writeAnnounceHeader(outbox, o, transaction)
@@ -332,13 +332,13 @@ export class Packets {
   }
 
   private postpone(): number {
-    if (!this.again) this.counts[BUSY_SWARMS]!++
-    this.putOff = true
+    if (!this.isRetry) this.counts[BUSY_SWARMS]!++
+    this.postponed = true
     return 0
   }
 
   private mayChange(a0: number, a1: number, v6: boolean, torrent: number): boolean {
-    return this.budget === null || this.budget.admit(a0, a1, v6, torrent, this.again ? 0 : 1)
+    return this.rateLimiter === null || this.rateLimiter.admit(a0, a1, v6, torrent, this.isRetry ? 0 : 1)
   }
 
   private respondRateLimited(outbox: Outbox, o: number, transaction: number): number {
@@ -352,7 +352,7 @@ export class Packets {
   }
 
   /** Writes the other three words of an IPv6 address. For IPv4 they are never read. */
-  private restOf6(ring: Int32Array, at: number, a1: number, a2: number, a3: number): void {
+  private writeIpv6Tail(ring: Int32Array, at: number, a1: number, a2: number, a3: number): void {
     ring[at + 2] = a1
     ring[at + 3] = a2
     ring[at + 4] = a3
@@ -360,7 +360,7 @@ export class Packets {
 
   private queueRefresh(): void {
     this.counts[REFRESHES_QUEUED]!++
-    if (this.touches.freeWords(1) > 0) this.touches.push(this.announcer.refreshWord)
+    if (this.refreshes.freeWords(1) > 0) this.refreshes.push(this.announcer.refreshWord)
     else this.counts[REFRESHES_DROPPED]!++
   }
 
@@ -374,14 +374,14 @@ export class Packets {
     want: number,
     families: number,
   ): number {
-    if (this.storeFull) return this.writeError(outbox, transaction, TRY_AGAIN, REFUSALS)
+    if (this.storeFull) return this.writeError(outbox, transaction, TRY_AGAIN, REJECTED_CHANGES)
     if (this.pending.full) {
       this.counts[PENDING_FULL]!++
       return 0
     }
     this.counts[COMMITS_AWAITED]!++
     const sequence = this.ring.tail
-    this.pending.park(sequence, inbox, i, socket, transaction, want, families, this.nowMs)
+    this.pending.add(sequence, inbox, i, socket, transaction, want, families, this.nowMs)
     this.ring.tail = (sequence + 1) | 0
     return 0
   }
@@ -415,7 +415,7 @@ export class Packets {
 
   private scrape(words: Int32Array, w: number, length: number, outbox: Outbox): number {
     let n = ((length - 16) / 20) | 0
-    if (n === 0) return this.writeError(outbox, words[w + 3]!, CUT_SHORT, MALFORMED)
+    if (n === 0) return this.writeError(outbox, words[w + 3]!, TRUNCATED, MALFORMED)
     if (n > this.maxScrapeHashes) n = this.maxScrapeHashes
     this.counts[SCRAPES]!++
     if (this.currentPasskeyMode === PASSKEYS_REQUIRED)
@@ -435,12 +435,12 @@ export class Packets {
   }
 
   /** Writes an error response. Errors are sent only to senders with a valid connection ID. */
-  private badAddress(outbox: Outbox, transaction: number, why: string): number {
-    return this.writeError(outbox, transaction, message(why), REFUSED_ADDRESS)
+  private writeAddressError(outbox: Outbox, transaction: number, reason: string): number {
+    return this.writeError(outbox, transaction, message(reason), REJECTED_ADDRESS)
   }
 
-  private writeAuthError(outbox: Outbox, transaction: number, why: number): number {
-    return this.writeError(outbox, transaction, AUTH_ERRORS[why]!, REJECTED_PASSKEY)
+  private writeAuthError(outbox: Outbox, transaction: number, reason: number): number {
+    return this.writeError(outbox, transaction, AUTH_ERRORS[reason]!, REJECTED_PASSKEY)
   }
 
   private writeError(outbox: Outbox, transaction: number, text: Uint8Array, counter: number): number {
@@ -458,7 +458,7 @@ export class Packets {
    * returns the length, or 0 for no response. Frees the slot, unless the swarm could not be read; it is then
    * queued in `pending.again` for a retry.
    */
-  release(slot: number, outcome: number, outbox: Outbox): number {
+  completePending(slot: number, outcome: number, outbox: Outbox): number {
     const { pending, counts } = this
     const transaction = pending.transactions[slot]!
     let length = 0
@@ -467,12 +467,12 @@ export class Packets {
       length = this.respondAfterCommit(slot, transaction, outbox)
       if (length === 0) {
         counts[BUSY_SWARMS]!++
-        pending.again[pending.againCount++] = slot
+        pending.retrySlots[pending.retryCount++] = slot
         return 0
       }
       counts[COMMITTED]!++
-    } else if (outcome === REFUSED) length = this.writeError(outbox, transaction, TRY_AGAIN, REFUSALS)
-    else counts[UNKNOWNS]!++
+    } else if (outcome === REFUSED) length = this.writeError(outbox, transaction, TRY_AGAIN, REJECTED_CHANGES)
+    else counts[UNKNOWN_OUTCOMES]!++
     if (length > 0) outbox.replyTo(pending.endpoints, slot * pending.endpointWords, length)
     pending.free(slot)
     return length
@@ -488,7 +488,7 @@ export class Packets {
     const at = this.ring.at(slot)
     if (this.announcer.isDenied(this.ring.words, at))
       return this.writeError(outbox, transaction, NOT_ALLOWED, DENIALS)
-    this.ahead.take(slot)
+    this.prefetcher.applyHints(slot)
     const found = this.announcer.buildResponse(
       this.ring.words,
       at,
@@ -499,8 +499,8 @@ export class Packets {
     )
     if (!found) return 0
     if (this.currentPasskeyMode !== PASSKEYS_OFF) {
-      const why = this.gate.afterwards(this.ring.words, at, this.announcer.isKnown)
-      if (why !== ADMITTED) return this.writeAuthError(outbox, transaction, why)
+      const reason = this.authenticator.checkAfterCommit(this.ring.words, at, this.announcer.isKnown)
+      if (reason !== ADMITTED) return this.writeAuthError(outbox, transaction, reason)
     }
     return this.writeAnnounceHeader(outbox, o, transaction)
   }

@@ -3,7 +3,7 @@
 // nothing. BEP 41 does not cover scrapes, so those cannot carry a passkey.
 
 import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
-import type { Gate } from '../../auth/authenticator.ts'
+import type { Authenticator } from '../../auth/authenticator.ts'
 import { AUTH_FAILURE_MESSAGES, MISSING, MISSING_OVER_UDP } from '../../auth/rejections.ts'
 import { PresentedCredential } from '../../auth/presented-credential.ts'
 import { DETAILS, HAS_PASSKEY, WORD_PASSKEY } from '../../../swarm/table/change.ts'
@@ -22,24 +22,24 @@ export const AUTH_ERRORS: readonly Uint8Array[] = AUTH_FAILURE_MESSAGES.map((tex
 )
 
 export class UdpPasskeys {
-  private readonly gate: Gate
+  private readonly authenticator: Authenticator
   private readonly credential = new PresentedCredential()
   private readonly url = new Uint8Array(RECEIVE_BYTES)
   private readonly store: Store
 
-  constructor(store: Store, gate: Gate) {
+  constructor(store: Store, authenticator: Authenticator) {
     this.store = store
-    this.gate = gate
+    this.authenticator = authenticator
   }
 
   /** Authenticates the announce in slot `i`. Returns a result code from credentials/refusals.ts. */
-  judge(inbox: Inbox, i: number): number {
+  authenticate(inbox: Inbox, i: number): number {
     const { bytes, words, strideWords, lengths } = inbox
     const from = i * strideWords * 4
     const end = this.readUrl(bytes, from + ANNOUNCE_BYTES, from + lengths[i * 16 + 14]!)
-    this.credential.urlData(this.url, end, bytes, from, ANNOUNCE_BYTES)
-    const why = this.gate.judge(this.credential, words, i * strideWords + 4)
-    return why === MISSING && end === 0 ? MISSING_OVER_UDP : why
+    this.credential.parseUrlData(this.url, end, bytes, from, ANNOUNCE_BYTES)
+    const reason = this.authenticator.authenticate(this.credential, words, i * strideWords + 4)
+    return reason === MISSING && end === 0 ? MISSING_OVER_UDP : reason
   }
 
   /**
@@ -51,8 +51,8 @@ export class UdpPasskeys {
     for (let j = 0; j < 5; j++) ring[at + 11 + j] = words[w + 9 + j]!
     ring[at + 16] = words[w + 22]!
     for (let j = 0; j < 6; j++) ring[at + 17 + j] = words[w + 14 + j]!
-    const { gate } = this
-    const number = gate.mode === PASSKEYS_OFF ? 0 : gate.number
+    const { authenticator } = this
+    const number = authenticator.mode === PASSKEYS_OFF ? 0 : authenticator.credentialNumber
     ring[at + WORD_PASSKEY] = number
     if (number !== 0) return DETAILS | HAS_PASSKEY
     return this.store.buffers.limits.details ? DETAILS : 0

@@ -4,9 +4,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { Pending } from './pending.ts'
+import { PendingCommits } from './pending.ts'
 import { Inbox } from '../socket/slots.ts'
-import { Waiting } from './request-queue.ts'
+import { RequestQueue } from './request-queue.ts'
 
 const inbox = new Inbox(4, 1)
 
@@ -14,12 +14,12 @@ test('finds each pending request by sequence number until its outcome and never 
   const steps = fc.array(fc.tuple(fc.boolean(), fc.nat(7)), { maxLength: 200 })
   fc.assert(
     fc.property(steps, fc.constantFrom(0, -3, 2 ** 31 - 5), (list, first) => {
-      const pending = new Pending(8, first | 0)
+      const pending = new PendingCommits(8, first | 0)
       const model = new Map<number, number>()
       let next = first | 0
       for (const [add, pick] of list) {
         if (add && !pending.full) {
-          pending.park(next, inbox, 0, 0, next ^ 0x55, 1, 1, 0)
+          pending.add(next, inbox, 0, 0, next ^ 0x55, 1, 1, 0)
           model.set(next, next ^ 0x55)
           next = (next + 1) | 0
         } else if (!add && model.size > 0) {
@@ -41,7 +41,7 @@ test('finds each pending request by sequence number until its outcome and never 
 
 test('the waiting queue is bounded and preserves order and content', () => {
   const box = new Inbox(6, 2)
-  const waiting = new Waiting(6, 3)
+  const waiting = new RequestQueue(6, 3)
   const put = (n: number) => {
     box.words[box.strideWords] = n
     box.lengths[16 + 14] = 20 + n

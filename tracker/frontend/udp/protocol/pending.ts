@@ -5,7 +5,7 @@
 
 import { ENDPOINT_WORDS, type Inbox, saveEndpoint } from '../socket/slots.ts'
 
-export class Pending {
+export class PendingCommits {
   declare readonly endpoints: Int32Array
   /** Words per saved endpoint, including the proxy route if the sockets have one. */
   declare readonly endpointWords: number
@@ -23,12 +23,12 @@ export class Pending {
    * Capacity, which is one less than the ring's. The next request is written into the ring before it is known
    * to be a change.
    */
-  declare readonly most: number
+  declare readonly capacity: number
   /**
    * Slots whose change was applied but whose swarm could not be read. They are retried in the next iteration.
    */
-  declare readonly again: Int32Array
-  againCount = 0
+  declare readonly retrySlots: Int32Array
+  retryCount = 0
   /** `oldest` is the oldest sequence number without an outcome, and `next` is the next one to assign. */
   declare private oldest: number
   declare private next: number
@@ -46,9 +46,9 @@ export class Pending {
     this.sockets = new Uint8Array(slots)
     this.arrivedMs = new Float64Array(slots)
     this.occupied = new Uint8Array(slots)
-    this.again = new Int32Array(slots)
+    this.retrySlots = new Int32Array(slots)
     this.mask = slots - 1
-    this.most = slots - 1
+    this.capacity = slots - 1
     this.oldest = first
     this.next = first
   }
@@ -59,11 +59,11 @@ export class Pending {
   }
 
   get full(): boolean {
-    return ((this.next - this.oldest) | 0) >= this.most
+    return ((this.next - this.oldest) | 0) >= this.capacity
   }
 
   /** Stores datagram `i` under `sequence`, which must be the ring's next sequence number. */
-  park(
+  add(
     sequence: number,
     inbox: Inbox,
     i: number,

@@ -21,7 +21,7 @@ export class UdpPrefetcher {
   declare private readonly ring: ChangeRing
   declare private readonly reader: Prefetcher
   /** By inbox or ring slot, the random number drawn for its peer selection, or 0 if it was not prefetched. */
-  private readonly lots = new Int32Array(MAX_PREFETCH_BATCH)
+  private readonly randomDraws = new Int32Array(MAX_PREFETCH_BATCH)
 
   constructor(parts: { store: Store; announcer: Announcer; ring: ChangeRing }) {
     this.announcer = parts.announcer
@@ -33,7 +33,7 @@ export class UdpPrefetcher {
    * Prefetches for `n` datagrams from slot `first`. Skips announces with an event, which go to the log
    * without reading the table.
    */
-  ofDatagrams({ words, strideWords, lengths, from, family }: Inbox, first: number, n: number): void {
+  prefetchDatagrams({ words, strideWords, lengths, from, family }: Inbox, first: number, n: number): void {
     if (n < MIN_BATCH) return
     for (let i = first, end = first + Math.min(n, MAX_PREFETCH_BATCH); i < end; i++) {
       const w = i * strideWords
@@ -46,7 +46,7 @@ export class UdpPrefetcher {
   }
 
   /** Prefetches for `n` changes from sequence number `first`, up to the maximum batch size. */
-  ofChanges(first: number, n: number): void {
+  prefetchChanges(first: number, n: number): void {
     if (n < MIN_BATCH) return
     const { words } = this.ring
     for (let j = 0; j < Math.min(n, MAX_PREFETCH_BATCH); j++) {
@@ -58,17 +58,17 @@ export class UdpPrefetcher {
   }
 
   private draw(slot: number): number {
-    const lot = this.announcer.selector.draw()
-    this.lots[slot & MASK] = lot
-    return lot
+    const randomDraw = this.announcer.selector.draw()
+    this.randomDraws[slot & MASK] = randomDraw
+    return randomDraw
   }
 
   /** Passes the prefetch hints of this slot to the announcer. Call right before processing it. */
-  take(slot: number): void {
-    const { announcer, lots } = this
-    const lot = lots[slot & MASK]!
-    lots[slot & MASK] = 0
-    announcer.selector.nextRandom = lot
-    announcer.torrentHint = lot === 0 ? -1 : this.reader.torrentHints[slot & MASK]!
+  applyHints(slot: number): void {
+    const { announcer, randomDraws } = this
+    const randomDraw = randomDraws[slot & MASK]!
+    randomDraws[slot & MASK] = 0
+    announcer.selector.nextRandom = randomDraw
+    announcer.torrentHint = randomDraw === 0 ? -1 : this.reader.torrentHints[slot & MASK]!
   }
 }

@@ -58,7 +58,7 @@ async function proxy(host: string, port: number) {
    * Forwards a client's request with an SPP or PROXY v2 header. The response has an SPP header only if the
    * request had one.
    */
-  const ask = async (client: string, withSpp: boolean, request: Uint8Array): Promise<UdpResponse> => {
+  const exchange = async (client: string, withSpp: boolean, request: Uint8Array): Promise<UdpResponse> => {
     const out = new Uint8Array(1600)
     const [from, to] = [mappedAddress(client)!, mappedAddress('198.51.100.1')!]
     const head = withSpp
@@ -78,9 +78,9 @@ async function proxy(host: string, port: number) {
     return response
   }
   const announce = async (client: string, withSpp: boolean, n: number): Promise<UdpResponse> => {
-    const connected = await ask(client, withSpp, encodeRequest({ kind: 'connect', transactionId: n }))
+    const connected = await exchange(client, withSpp, encodeRequest({ kind: 'connect', transactionId: n }))
     assert.ok(connected.kind === 'connect')
-    return ask(
+    return exchange(
       client,
       withSpp,
       encodeRequest({
@@ -90,7 +90,7 @@ async function proxy(host: string, port: number) {
       }),
     )
   }
-  return { ask, announce, close: () => socket.close() }
+  return { exchange, announce, close: () => socket.close() }
 }
 
 /** Registers the tests. */
@@ -108,12 +108,12 @@ export function proxiedCases(name: string, useDgram: boolean): void {
           assert.equal(second.kind === 'announce' && second.peers[0]!.address, client)
         }
       // The largest possible scrape must still fit after the header.
-      const connected = await p.ask('5.6.7.8', true, encodeRequest({ kind: 'connect', transactionId: 1 }))
+      const connected = await p.exchange('5.6.7.8', true, encodeRequest({ kind: 'connect', transactionId: 1 }))
       assert.ok(connected.kind === 'connect')
       const infoHashes = Array.from({ length: 74 }, (_, i) => hash20(i + 1))
       const { connectionId } = connected
       const scrape = encodeRequest({ kind: 'scrape', connectionId, transactionId: 2, infoHashes })
-      const counted = await p.ask('5.6.7.8', true, scrape)
+      const counted = await p.exchange('5.6.7.8', true, scrape)
       assert.equal(counted.kind === 'scrape' && counted.counts.length, 74)
       const counts = w.workers.counters()
       assert.deepEqual([counts.proxied, counts.proxiedMalformed, counts.proxiedUntrusted], [18, 0, 0])

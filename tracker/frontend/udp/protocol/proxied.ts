@@ -32,13 +32,13 @@ const WITH_SPP_HEADER = 0x10000
 /** Word 2 of an IPv4-mapped IPv6 address. */
 const MAPPED = -65536
 
-export type ProxiedParts = {
+export type ProxiedPortOptions = {
   /** The real socket, as `openProxied` opens it. */
   readonly socket: UdpSocket
-  readonly place: ProxiedListener
+  readonly listener: ProxiedListener
   readonly counts: Counts
   /** Maximum response size in bytes, excluding the header. */
-  readonly answerBytes: number
+  readonly maxResponseBytes: number
   /** Returns monotonic time in milliseconds. */
   readonly now: () => number
 }
@@ -48,32 +48,32 @@ class VirtualSocket implements UdpSocket {
   readonly family = 6
   readonly port: number
   readonly receiveBufferBytes: number
-  readonly toGroup: boolean
+  readonly isMulticast: boolean
   readonly inbox: Inbox
   readonly outbox: Outbox
   /** Byte views of the outbox's addresses and routes. */
   readonly to: Uint8Array
-  readonly ways: Uint8Array
+  readonly routes: Uint8Array
   sendErrors = 0
   /** Number of datagrams in the inbox that `receive` has not returned yet. */
   count = 0
   private readonly owner: ProxiedPort
 
-  constructor(owner: ProxiedPort, { socket, answerBytes }: ProxiedParts, toGroup: boolean) {
+  constructor(owner: ProxiedPort, { socket, maxResponseBytes }: ProxiedPortOptions, toGroup: boolean) {
     this.owner = owner
-    this.toGroup = toGroup
+    this.isMulticast = toGroup
     this.port = socket.port
     this.receiveBufferBytes = socket.receiveBufferBytes
     const { slots } = socket.inbox
     this.inbox = new Inbox(6, slots, undefined, { routeWords: ROUTE_WORDS })
-    this.outbox = new Outbox(6, slots, answerBytes, undefined, ROUTE_WORDS)
-    const { to, ways } = this.outbox
+    this.outbox = new Outbox(6, slots, maxResponseBytes, undefined, ROUTE_WORDS)
+    const { to, routes } = this.outbox
     this.to = new Uint8Array(to.buffer, to.byteOffset, to.byteLength)
-    this.ways = new Uint8Array(ways.buffer, ways.byteOffset, ways.byteLength)
+    this.routes = new Uint8Array(routes.buffer, routes.byteOffset, routes.byteLength)
   }
 
   receive(): number {
-    if (this.count === 0 && !this.toGroup) this.owner.receive()
+    if (this.count === 0 && !this.isMulticast) this.owner.receive()
     const n = this.count
     this.count = 0
     return n
@@ -84,11 +84,11 @@ class VirtualSocket implements UdpSocket {
   }
 
   drops(): number {
-    return this.toGroup ? 0 : this.owner.socket.drops()
+    return this.isMulticast ? 0 : this.owner.socket.drops()
   }
 
   close(): void {
-    if (!this.toGroup) this.owner.socket.close()
+    if (!this.isMulticast) this.owner.socket.close()
   }
 }
 
@@ -100,18 +100,18 @@ export class ProxiedPort {
    */
   readonly direct: UdpSocket
   readonly group: UdpSocket
-  private readonly sides: readonly [VirtualSocket, VirtualSocket]
-  private readonly parts: ProxiedParts
+  private readonly virtualSockets: readonly [VirtualSocket, VirtualSocket]
+  private readonly options: ProxiedPortOptions
   private readonly proxies: Networks
   private readonly header = new ProxyHeader()
 
-  constructor(parts: ProxiedParts) {
-    this.parts = parts
-    this.proxies = proxiesAt(parts.place.host, parts.place.trusted)
+  constructor(parts: ProxiedPortOptions) {
+    this.options = parts
+    this.proxies = proxiesAt(parts.listener.host, parts.listener.trusted)
     this.socket = parts.socket
-    this.sides = [new VirtualSocket(this, parts, false), new VirtualSocket(this, parts, true)]
-    this.direct = this.sides[0]
-    this.group = this.sides[1]
+    this.virtualSockets = [new VirtualSocket(this, parts, false), new VirtualSocket(this, parts, true)]
+    this.direct = this.virtualSockets[0]
+    this.group = this.virtualSockets[1]
   }
 
   /**
@@ -120,15 +120,15 @@ export class ProxiedPort {
    */
   receive(): void {
     // The multicast inbox still has unprocessed datagrams, so there may be no space for more.
-    if (this.sides[1].count > 0) return
+    if (this.virtualSockets[1].count > 0) return
     const n = this.socket.receive()
     if (n === 0) return
-    const now = this.parts.now()
-    for (let i = 0; i < n; i++) this.take(i, now)
+    const now = this.options.now()
+    for (let i = 0; i < n; i++) this.dispatch(i, now)
   }
 
-  private take(i: number, now: number): void {
-    const { counts } = this.parts
+  private dispatch(i: number, now: number): void {
+    const { counts } = this.options
     const { header, proxies } = this
     const { inbox } = this.socket
     const f = i * ADDRESS_WORDS
@@ -150,9 +150,9 @@ export class ProxiedPort {
       return
     }
     counts[PROXIED]!++
-    const side = this.sides[isToMulticast ? 1 : 0]
-    const j = side.count++
-    const to = side.inbox
+    const virtualSocket = this.virtualSockets[isToMulticast ? 1 : 0]
+    const j = virtualSocket.count++
+    const to = virtualSocket.inbox
     const t = j * ADDRESS_WORDS
     const local = header.kind === LOCAL
     const { words, clientPort, destinationPort } = header
@@ -165,12 +165,12 @@ export class ProxiedPort {
     to.from[t + 4] = local ? p2 : words[2]!
     to.from[t + 5] = local ? p3 : words[3]!
     const route = j * ROUTE_WORDS
-    saveEndpoint(inbox, i, to.ways, route)
-    for (let w = 0; w < 4; w++) to.ways[route + ROUTE_DESTINATION + w] = words[4 + w]!
+    saveEndpoint(inbox, i, to.routes, route)
+    for (let w = 0; w < 4; w++) to.routes[route + ROUTE_DESTINATION + w] = words[4 + w]!
     const withHeader = !local && (header.kind === SPP || header.arrivedMs >= 0)
-    to.ways[route + ROUTE_PORT] = destinationPort | (withHeader ? WITH_SPP_HEADER : 0)
-    const known = header.arrivedMs >= 0 && header.arrivedMs < now
-    to.routeTimes[(route + ROUTE_ARRIVED) >> 1] = known ? header.arrivedMs : now
+    to.routes[route + ROUTE_PORT] = destinationPort | (withHeader ? WITH_SPP_HEADER : 0)
+    const hasArrivalTime = header.arrivedMs >= 0 && header.arrivedMs < now
+    to.routeTimes[(route + ROUTE_ARRIVED) >> 1] = hasArrivalTime ? header.arrivedMs : now
     copy(inbox.bytes, from + head, to.bytes, j * to.strideWords * 4, Math.min(length - head, RECEIVE_BYTES))
     to.lengths[j * 16 + 14] = Math.min(length - head, RECEIVE_BYTES)
   }
@@ -179,9 +179,9 @@ export class ProxiedPort {
    * Sends a virtual socket's responses, with headers where needed, to the proxies that forwarded the
    * requests.
    */
-  send(side: VirtualSocket): number {
+  send(virtualSocket: VirtualSocket): number {
     const { socket } = this
-    const { outbox, to, ways } = side
+    const { outbox, to, routes } = virtualSocket
     const errors = socket.sendErrors
     const n = outbox.count
     outbox.count = 0
@@ -191,7 +191,7 @@ export class ProxiedPort {
       const out = socket.outbox
       const at = out.count * out.strideWords * 4
       const route = o * ROUTE_WORDS
-      const portWord = outbox.ways[route + ROUTE_PORT]!
+      const portWord = outbox.routes[route + ROUTE_PORT]!
       const a = o * ADDRESS_WORDS * 4
       const head =
         (portWord & WITH_SPP_HEADER) === 0
@@ -202,16 +202,16 @@ export class ProxiedPort {
               to,
               a + 8,
               (to[a + 2]! << 8) | to[a + 3]!,
-              ways,
+              routes,
               (route + ROUTE_DESTINATION) * 4,
               portWord & 0xffff,
             )
       const length = outbox.lengths[o * 4 + 2]!
       copy(outbox.bytes, o * outbox.strideWords * 4, out.bytes, at + head, length)
-      out.replyTo(outbox.ways, route, head + length)
+      out.replyTo(outbox.routes, route, head + length)
     }
     sent += socket.send()
-    side.sendErrors += socket.sendErrors - errors
+    virtualSocket.sendErrors += socket.sendErrors - errors
     return sent
   }
 }
@@ -222,8 +222,8 @@ export class ProxiedPort {
  */
 export function wasSentTo(inbox: Inbox, i: number, address: Int32Array, port: number): boolean {
   const route = i * ROUTE_WORDS
-  if ((inbox.ways[route + ROUTE_PORT]! & 0xffff) !== port) return false
-  for (let w = 0; w < 4; w++) if (inbox.ways[route + ROUTE_DESTINATION + w] !== address[w]) return false
+  if ((inbox.routes[route + ROUTE_PORT]! & 0xffff) !== port) return false
+  for (let w = 0; w < 4; w++) if (inbox.routes[route + ROUTE_DESTINATION + w] !== address[w]) return false
   return true
 }
 

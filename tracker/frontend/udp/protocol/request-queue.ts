@@ -6,7 +6,7 @@
 import { ADDRESS_WORDS, copyDatagram, Inbox } from '../socket/slots.ts'
 import { ANNOUNCE, looksLikeConnect, SCRAPE } from './constants.ts'
 
-export class Waiting {
+export class RequestQueue {
   readonly inbox: Inbox
   private readonly arrivedMs: Float64Array
   private head = 0
@@ -43,10 +43,10 @@ export class Waiting {
    * Removes the `n` oldest requests, which must be contiguous, except those whose slots are in
    * kept[0..count), in order of arrival. Those stay at the front of the queue in the same order.
    */
-  shiftBut(n: number, kept: ArrayLike<number>, count: number): void {
+  shiftExcept(n: number, retained: ArrayLike<number>, count: number): void {
     let to = n
     for (let k = count - 1; k >= 0; k--) {
-      const [from, slot] = [kept[k]!, this.slot(--to)]
+      const [from, slot] = [retained[k]!, this.slot(--to)]
       if (from === slot) continue
       copyDatagram(this.inbox, from, this.inbox, slot)
       this.arrivedMs[slot] = this.arrivedMs[from]!
@@ -55,21 +55,21 @@ export class Waiting {
   }
 
   /** Removes the requests for which `taken` returns true. The others keep their order. */
-  sift(taken: (slot: number) => boolean): void {
-    let kept = 0
+  removeWhere(shouldRemove: (slot: number) => boolean): void {
+    let retained = 0
     for (let n = 0; n < this.count; n++) {
-      const [from, to] = [this.slot(n), this.slot(kept)]
-      if (taken(from)) continue
-      kept++
+      const [from, to] = [this.slot(n), this.slot(retained)]
+      if (shouldRemove(from)) continue
+      retained++
       if (from === to) continue
       copyDatagram(this.inbox, from, this.inbox, to)
       this.arrivedMs[to] = this.arrivedMs[from]!
     }
-    this.count = kept
+    this.count = retained
   }
 
   /** Marks all queued datagrams from the sender of datagram `i` of `source`, so that they are skipped. */
-  forget(source: Inbox, i: number): void {
+  discardFromSender(source: Inbox, i: number): void {
     const { from, lengths } = this.inbox
     const at = i * ADDRESS_WORDS
     for (let n = 0; n < this.count; n++) {

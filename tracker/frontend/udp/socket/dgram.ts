@@ -13,7 +13,7 @@ export type EventSocket = UdpSocket & {
    * Registers `turn`, which is called when datagrams are ready: once the inbox is full, or at the end of the
    * event loop iteration.
    */
-  listen(turn: () => void): void
+  listen(onReadable: () => void): void
 }
 
 /** Opens and binds a socket. Rejects with a UdpOpenError. */
@@ -59,8 +59,8 @@ class DatagramSocket implements EventSocket {
   private readonly socket: Socket
   /** Zone names of link-local addresses. The address slot stores index + 1 as the scope ID. */
   private readonly zones: string[] = []
-  private turn: () => void = () => {}
-  private waiting = 0
+  private onReadable: () => void = () => {}
+  private queuedCount = 0
   private scheduled = false
   private sending = 0
   private closing = false
@@ -71,18 +71,18 @@ class DatagramSocket implements EventSocket {
     this.port = socket.address().port
     this.receiveBufferBytes = socket.getRecvBufferSize() >> (process.platform === 'linux' ? 1 : 0)
     this.inbox = new Inbox(family, options.batch, undefined, options)
-    this.outbox = new Outbox(family, options.batch, options.answerBytes)
+    this.outbox = new Outbox(family, options.batch, options.maxResponseBytes)
     // These errors concern single datagrams (ICMP, no route). A fatal one ends the worker at its next use of
     // the socket.
     socket.on('error', () => {
       this.sendErrors++
     })
-    socket.on('message', (data, { address, port }) => this.take(data, address, port))
+    socket.on('message', (data, { address, port }) => this.onMessage(data, address, port))
   }
 
-  listen(turn: () => void): void {
-    this.turn = turn
-    if (this.waiting > 0) this.schedule()
+  listen(onReadable: () => void): void {
+    this.onReadable = onReadable
+    if (this.queuedCount > 0) this.schedule()
   }
 
   private schedule(): void {
@@ -90,15 +90,15 @@ class DatagramSocket implements EventSocket {
     this.scheduled = true
     setImmediate(() => {
       this.scheduled = false
-      this.turn()
+      this.onReadable()
     })
   }
 
-  private take(data: Uint8Array, address: string, port: number): void {
+  private onMessage(data: Uint8Array, address: string, port: number): void {
     const { inbox } = this
-    if (this.waiting === inbox.slots) this.turn()
-    if (this.waiting === inbox.slots) return
-    const i = this.waiting++
+    if (this.queuedCount === inbox.slots) this.onReadable()
+    if (this.queuedCount === inbox.slots) return
+    const i = this.queuedCount++
     const length = Math.min(data.length, inbox.receiveBytes)
     inbox.bytes.set(length < data.length ? data.subarray(0, length) : data, i * inbox.strideWords * 4)
     inbox.lengths[i * 16 + 14] = length
@@ -123,8 +123,8 @@ class DatagramSocket implements EventSocket {
   }
 
   receive(): number {
-    const n = this.waiting
-    this.waiting = 0
+    const n = this.queuedCount
+    this.queuedCount = 0
     return n
   }
 

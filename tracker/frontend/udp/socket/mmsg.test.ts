@@ -21,7 +21,7 @@ test('throws a descriptive error for a non-local or non-numeric address', { skip
     receiveBufferBytes: 65536,
     sendBufferBytes: 65536,
     batch: 4,
-    answerBytes: 1200,
+    maxResponseBytes: 1200,
   }
   assert.throws(() => openUdp({ ...options, host: '192.0.2.1' }), {
     code: 'EADDRNOTAVAIL',
@@ -42,7 +42,7 @@ test('counts receive buffer drops and keeps sending after one datagram fails', {
     receiveBufferBytes: 4096,
     sendBufferBytes: 65536,
     batch: 16,
-    answerBytes: 1200,
+    maxResponseBytes: 1200,
   }
   const server = openUdp(options)
   const sender = openUdp({ ...options, receiveBufferBytes: 65536 })

@@ -96,7 +96,7 @@ export function openUdp(options: UdpSocketOptions): BatchSocket {
   if (wildcard && !(family === 4 ? set(IPPROTO_IP, IP_PKTINFO, 1) : set(IPPROTO_IPV6, IPV6_RECVPKTINFO, 1)))
     fail('PKTINFO')
   // Datagrams that are never fragmented need no IP ID, which avoids a table shared by all cores.
-  if (family === 4 && options.answerBytes <= SAFE_MTU_BYTES)
+  if (family === 4 && options.maxResponseBytes <= SAFE_MTU_BYTES)
     set(IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
   if (!set(SOL_SOCKET, SO_RCVBUFFORCE, options.receiveBufferBytes))
     set(SOL_SOCKET, SO_RCVBUF, options.receiveBufferBytes)
@@ -115,9 +115,9 @@ export function openUdp(options: UdpSocketOptions): BatchSocket {
 }
 
 /** Whether received and sent datagrams carry a control message (slots.ts). */
-export type Controlled = { readonly received: boolean; readonly sent: boolean }
-const WITH_CONTROL: Controlled = { received: true, sent: true }
-const WITHOUT_CONTROL: Controlled = { received: false, sent: false }
+export type ControlMessageFlags = { readonly received: boolean; readonly sent: boolean }
+const WITH_CONTROL: ControlMessageFlags = { received: true, sent: true }
+const WITHOUT_CONTROL: ControlMessageFlags = { received: false, sent: false }
 
 export class BatchSocket implements UdpSocket {
   readonly fd: number
@@ -137,15 +137,15 @@ export class BatchSocket implements UdpSocket {
     fd: number,
     family: 4 | 6,
     port: number,
-    controlled: Controlled,
-    options: Pick<UdpSocketOptions, 'batch' | 'answerBytes' | 'receiveBytes'>,
+    controlled: ControlMessageFlags,
+    options: Pick<UdpSocketOptions, 'batch' | 'maxResponseBytes' | 'receiveBytes'>,
   ) {
     this.fd = fd
     this.family = family
     this.port = port
-    const { batch, answerBytes } = options
+    const { batch, maxResponseBytes } = options
     this.inbox = new Inbox(family, batch, align, options)
-    this.outbox = new Outbox(family, batch, answerBytes, align)
+    this.outbox = new Outbox(family, batch, maxResponseBytes, align)
     const iov = new Int32Array(new ArrayBuffer(batch * 16))
     const receiveHeads = this.inbox.lengths
     const sendHeads = new Int32Array(new ArrayBuffer(batch * HEAD_BYTES + 64))
@@ -201,12 +201,12 @@ export class BatchSocket implements UdpSocket {
     const total = this.outbox.count
     this.outbox.count = 0
     let sent = 0
-    let taken = 0
+    let accepted = 0
     while (sent < total) {
       const n = sendmmsg(this.fd, this.sendHeads + sent * HEAD_BYTES, total - sent, MSG_DONTWAIT) as number
       if (n > 0) {
         sent += n
-        taken += n
+        accepted += n
         continue
       }
       const code = errno()
@@ -219,7 +219,7 @@ export class BatchSocket implements UdpSocket {
       this.sendErrors++
       sent++
     }
-    return taken
+    return accepted
   }
 
   /** Waits briefly for space in the send buffer. If it returns false, the rest of the batch is dropped. */
@@ -280,26 +280,26 @@ export class Poller {
 
   /** Blocks for at most `timeoutMs` milliseconds, or not at all if something is ready. Resets the eventfd. */
   wait(timeoutMs: number): void {
-    if ((poll(this.address, this.count, timeoutMs) as number) > 0) this.emptyEvent()
+    if ((poll(this.address, this.count, timeoutMs) as number) > 0) this.resetEventFd()
   }
 
   /**
    * Like `wait`, but on a thread pool thread. The process cannot exit until it returns, so call `signal` at
    * shutdown. Only one wait may be in progress, and its sockets must stay open meanwhile.
    */
-  waitAside(timeoutMs: number): Promise<void> {
+  waitAsync(timeoutMs: number): Promise<void> {
     return new Promise((resolve, reject) =>
       poll.async(this.address, this.count, timeoutMs, (error: Error | null, ready: number) => {
         if (error !== null) reject(error)
         else {
-          if (ready > 0) this.emptyEvent()
+          if (ready > 0) this.resetEventFd()
           resolve()
         }
       }),
     )
   }
 
-  private emptyEvent(): void {
+  private resetEventFd(): void {
     if (this.eventFd >= 0 && this.fds[this.count * 2 - 1]! >>> 16 !== 0)
       read(this.eventFd, event.address + 64, 8)
   }

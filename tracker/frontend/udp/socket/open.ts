@@ -33,7 +33,7 @@ async function openProxied<S extends UdpSocket>(
       ...limits,
       ...{ host: listener.host, port: listener.port, reusePort: false },
       receiveBytes: RECEIVE_BYTES + MAX_HEADER_BYTES,
-      answerBytes: limits.answerBytes + SPP_BYTES,
+      maxResponseBytes: limits.maxResponseBytes + SPP_BYTES,
     })
   } catch (error) {
     if (error instanceof UdpOpenError && listener.optional) return null

@@ -85,7 +85,7 @@ export class Inbox {
   declare readonly lengths: Int32Array
   declare readonly receiveBytes: number
   declare readonly routeWords: number
-  declare readonly ways: Int32Array
+  declare readonly routes: Int32Array
   /** `ways` viewed as float64 values. */
   declare readonly routeTimes: Float64Array
 
@@ -99,8 +99,8 @@ export class Inbox {
     this.slots = slots
     this.receiveBytes = options.receiveBytes ?? RECEIVE_BYTES
     this.routeWords = options.routeWords ?? 0
-    this.ways = new Int32Array(slots * this.routeWords)
-    this.routeTimes = new Float64Array(this.ways.buffer)
+    this.routes = new Int32Array(slots * this.routeWords)
+    this.routeTimes = new Float64Array(this.routes.buffer)
     const stride = slotStride(this.receiveBytes)
     this.strideWords = stride >> 2
     this.bytes = alignedBytes(slots * stride, align)
@@ -134,22 +134,22 @@ export class Outbox {
   /** The length of response o is at index o * 4 + 2. */
   declare readonly lengths: Int32Array
   declare readonly routeWords: number
-  declare readonly ways: Int32Array
+  declare readonly routes: Int32Array
   /** Number of queued responses. */
   count = 0
 
   constructor(
     family: 4 | 6,
     slots: number,
-    answerBytes: number,
+    maxResponseBytes: number,
     align?: (buffer: ArrayBuffer) => number,
     routeWords = 0,
   ) {
     this.family = family
     this.slots = slots
     this.routeWords = routeWords
-    this.ways = new Int32Array(slots * routeWords)
-    const stride = slotStride(answerBytes)
+    this.routes = new Int32Array(slots * routeWords)
+    const stride = slotStride(maxResponseBytes)
     this.strideWords = stride >> 2
     this.bytes = alignedBytes(slots * stride, align)
     this.words = words(this.bytes)
@@ -183,7 +183,7 @@ export class Outbox {
     f = i * CONTROL6_WORDS + 4
     this.setSource6(t, inbox.control, f, inbox.control[f + 4]!)
     const n = this.routeWords
-    for (let j = 0; j < n; j++) this.ways[o * n + j] = inbox.ways[i * n + j]!
+    for (let j = 0; j < n; j++) this.routes[o * n + j] = inbox.routes[i * n + j]!
   }
 
   /**
@@ -220,7 +220,7 @@ export class Outbox {
     }
     this.setSource6(o * CONTROL6_WORDS + 4, endpoints, at + 7, endpoints[at + 11]!)
     const m = this.routeWords
-    for (let j = 0; j < m; j++) this.ways[o * m + j] = endpoints[at + ENDPOINT_WORDS + j]!
+    for (let j = 0; j < m; j++) this.routes[o * m + j] = endpoints[at + ENDPOINT_WORDS + j]!
   }
 }
 
@@ -240,7 +240,7 @@ export function saveEndpoint(inbox: Inbox, i: number, endpoints: Int32Array, at:
   const c = i * CONTROL6_WORDS + 4
   for (let j = 0; j < 5; j++) endpoints[at + 7 + j] = inbox.control[c + j]!
   const n = inbox.routeWords
-  for (let j = 0; j < n; j++) endpoints[at + ENDPOINT_WORDS + j] = inbox.ways[i * n + j]!
+  for (let j = 0; j < n; j++) endpoints[at + ENDPOINT_WORDS + j] = inbox.routes[i * n + j]!
 }
 
 /** Copies datagram `i` of one inbox to slot `j` of another with the same family. */
@@ -253,5 +253,5 @@ export function copyDatagram(source: Inbox, i: number, target: Inbox, j: number)
   target.from.set(source.from.subarray(i * ADDRESS_WORDS, (i + 1) * ADDRESS_WORDS), j * ADDRESS_WORDS)
   target.control.set(source.control.subarray(i * n, (i + 1) * n), j * n)
   const m = source.routeWords
-  if (m > 0) target.ways.set(source.ways.subarray(i * m, (i + 1) * m), j * m)
+  if (m > 0) target.routes.set(source.routes.subarray(i * m, (i + 1) * m), j * m)
 }

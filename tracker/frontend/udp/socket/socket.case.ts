@@ -50,29 +50,29 @@ export type SocketTraits = {
   /** True if a wildcard socket responds from the address that the request was sent to. */
   readonly respondsFromRequestAddress: boolean
   /** Defaults to loopback addresses. */
-  readonly ends?: TestAddresses
+  readonly addresses?: TestAddresses
   /** Defaults to `startUdpWorkers`. */
   readonly start?: typeof startUdpWorkers
 }
 
-type World = {
+type Fixture = {
   readonly replica: LocalReplica
   readonly workers: UdpWorkers
   readonly clients: UdpClient[]
-  readonly ends: TestAddresses
+  readonly addresses: TestAddresses
 }
 
-const worlds: World[] = []
+const fixtures: Fixture[] = []
 
 async function setUp(
   traits: SocketTraits,
   hosts: readonly string[],
-  options: { workers?: number; parked?: number; limits?: Partial<WorkerLimits>; details?: boolean } = {},
-): Promise<World> {
+  options: { workers?: number; pendingCount?: number; limits?: Partial<WorkerLimits>; details?: boolean } = {},
+): Promise<Fixture> {
   const replica = new LocalReplica(16 << 20, {}, options.details)
   const producers = []
   for (let i = 0; i < (options.workers ?? 1); i++) {
-    const producer = producerBuffers(options.parked ?? 1024, 1024, await createEventFd(traits.useDgram))
+    const producer = producerBuffers(options.pendingCount ?? 1024, 1024, await createEventFd(traits.useDgram))
     producers.push(producer)
     replica.serve(producer)
   }
@@ -86,21 +86,21 @@ async function setUp(
     useDgram: traits.useDgram,
     limits: { ...options.limits },
   })
-  const created = { replica, workers, clients: [], ends: traits.ends ?? LOOPBACK }
-  worlds.push(created)
+  const created = { replica, workers, clients: [], addresses: traits.addresses ?? LOOPBACK }
+  fixtures.push(created)
   return created
 }
 
-async function client(w: World, host = w.ends.server, from?: string): Promise<UdpClient> {
+async function client(w: Fixture, host = w.addresses.server, from?: string): Promise<UdpClient> {
   const created = await UdpClient.open(host, w.workers.ports.udp, from)
   w.clients.push(created)
   return created.connect()
 }
 
-async function end(w: World): Promise<void> {
-  worlds.splice(worlds.indexOf(w), 1)
+async function end(w: Fixture): Promise<void> {
+  fixtures.splice(fixtures.indexOf(w), 1)
   for (const c of w.clients) c.close()
-  w.replica.holding = false
+  w.replica.paused = false
   w.replica.control.setState(SERVING)
   await w.workers.stop()
   await w.replica.end()
@@ -110,7 +110,7 @@ async function end(w: World): Promise<void> {
  * Waits up to 5 s for a counter to reach `count`. Datagrams on another socket may be counted after a connect
  * has been served.
  */
-async function reaches(w: World, counter: UdpCounter, count: number): Promise<void> {
+async function waitForCounter(w: Fixture, counter: UdpCounter, count: number): Promise<void> {
   const until = Date.now() + 5000
   while (w.workers.counters()[counter] < count && Date.now() < until) await new Promise(setImmediate)
 }
@@ -136,9 +136,9 @@ export function socketCases(name: string, traits: SocketTraits): void {
     server6,
     client6,
     more,
-  } = traits.ends ?? LOOPBACK
+  } = traits.addresses ?? LOOPBACK
   after(async () => {
-    for (const w of [...worlds]) await end(w)
+    for (const w of [...fixtures]) await end(w)
   })
 
   test(`${name}: serves an IPv4 swarm from started to stopped`, async () => {
@@ -227,7 +227,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     other.connectionId = c.connectionId
     other.sendRaw(other.announceBytes({ infoHash }, 5))
     assert.ok(await other.silence(), 'a connection ID is valid only for its own address')
-    await reaches(w, 'badConnectionId', 3)
+    await waitForCounter(w, 'badConnectionId', 3)
     const { tooShort, badMagic, badConnectionId, malformed, badAction, errors } = w.workers.counters()
     assert.deepEqual(
       { tooShort, badMagic, badConnectionId, malformed, badAction, errors },
@@ -280,13 +280,13 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
     const c = await client(w)
     w.replica.control.setLeaseUntil(0)
-    let answered = false
+    let hasResponse = false
     const scrape = c.scrape([hash20(8)]).finally(() => {
-      answered = true
+      hasResponse = true
     })
     // An iteration that began under the lease may have built the response. It must still be withheld.
     while (w.workers.counters().waited < 1) await new Promise(setImmediate)
-    assert.equal(answered, false)
+    assert.equal(hasResponse, false)
     w.replica.control.setLeaseUntil(Infinity)
     assert.equal((await scrape).kind, 'scrape')
     await end(w)
@@ -305,7 +305,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   })
 
   test(`${name}: sends an error for a rejected change and nothing for an unknown outcome or a full queue`, async () => {
-    const w = await setUp(traits, [server], { parked: 4, limits: { requestTimeoutMs: 300_000 } })
+    const w = await setUp(traits, [server], { pendingCount: 4, limits: { requestTimeoutMs: 300_000 } })
     const c = await client(w)
     w.replica.outcome = REFUSED
     const refused = await c.announce({ infoHash: hash20(9) })
@@ -315,14 +315,14 @@ export function socketCases(name: string, traits: SocketTraits): void {
     while (w.workers.counters().unknown < 1) await new Promise(setImmediate)
     assert.ok(await c.silence())
     w.replica.outcome = 1
-    w.replica.holding = true
+    w.replica.paused = true
     for (let i = 0; i < 5; i++) c.sendRaw(c.announceBytes({ infoHash: hash20(9), port: 4000 + i }, 10 + i))
     assert.ok(await c.silence(), 'connect requests are served while commits are pending')
-    await reaches(w, 'pendingFull', 2)
+    await waitForCounter(w, 'pendingFull', 2)
     assert.equal(w.workers.counters().pendingFull, 2, 'the capacity is one less than the ring size')
     while (w.workers.counters().pendingNow !== 3) await new Promise(setImmediate)
     const responses = Promise.all([10, 11, 12].map((transaction) => c.expect(transaction)))
-    w.replica.holding = false
+    w.replica.paused = false
     await responses
     w.replica.control.setDiskFull(true)
     const full = await c.announce({ infoHash: hash20(10) })
@@ -333,11 +333,11 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: an outcome after the timeout frees the slot and sends no response`, async () => {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 1 } })
     const c = await client(w)
-    w.replica.holding = true
+    w.replica.paused = true
     c.sendRaw(c.announceBytes({ infoHash: hash20(11) }, 1))
     while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
     await new Promise((resolve) => setTimeout(resolve, 5))
-    w.replica.holding = false
+    w.replica.paused = false
     while (w.workers.counters().pendingTimedOut < 1) await new Promise(setImmediate)
     assert.ok(await c.silence())
     while (w.workers.counters().pendingNow !== 0) await new Promise(setImmediate)
@@ -352,13 +352,13 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: responds to pending requests before it stops`, async () => {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
     const c = await client(w)
-    w.replica.holding = true
+    w.replica.paused = true
     const response = c.announce({ infoHash: hash20(12) })
     while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
     const stopped = w.workers.stop()
     const { sleeps } = w.workers.counters()
     while (w.workers.counters().sleeps < sleeps + 3) await new Promise(setImmediate)
-    w.replica.holding = false
+    w.replica.paused = false
     assert.equal((await response).kind, 'announce')
     await stopped
     await end(w)

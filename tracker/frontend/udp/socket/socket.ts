@@ -22,7 +22,7 @@ export type UdpSocketOptions = {
   /** Maximum number of datagrams per system call, in each direction. */
   readonly batch: number
   /** Maximum response size in bytes. */
-  readonly answerBytes: number
+  readonly maxResponseBytes: number
   /**
    * Size of the largest datagram that is received without truncation. Defaults to the size of the largest
    * request.
@@ -36,11 +36,11 @@ export type UdpSocket = {
    * True if the socket carries multicast requests. Only the leader serves them, and only those that arrived
    * during its term.
    */
-  readonly toGroup?: boolean
+  readonly isMulticast?: boolean
   /** True if polling the socket needs no system call. */
-  readonly quickToAsk?: boolean
+  readonly pollsWithoutSyscall?: boolean
   /** True if more datagrams are queued, although the last `receive` did not return a full batch. */
-  readonly moreWaits?: boolean
+  readonly hasMoreQueued?: boolean
   readonly port: number
   /** The size that the kernel granted, in bytes. */
   readonly receiveBufferBytes: number

@@ -9,11 +9,11 @@ import { deleteEntry, setEntry } from '../../../native/bpf.ts'
 import type { XdpAttachment } from './attach.ts'
 import { ADDRESS_BYTES } from './program.ts'
 
-export class Addresses {
+export class XdpAddressMap {
   private readonly attachment: XdpAttachment
   private readonly hosts: readonly string[]
   private readonly names: readonly string[]
-  private readonly known = new Map<string, Uint8Array>()
+  private readonly installed = new Map<string, Uint8Array>()
 
   constructor(attachment: XdpAttachment, hosts: readonly string[]) {
     this.attachment = attachment
@@ -24,22 +24,22 @@ export class Addresses {
   /**
    * Updates the map with the addresses that were added or removed. Throws if the kernel rejects an update.
    */
-  look(): void {
-    const { known, hosts } = this
+  sync(): void {
+    const { installed, hosts } = this
     const all = networkInterfaces()
-    const now = new Map<string, Uint8Array>()
+    const current = new Map<string, Uint8Array>()
     for (const { address, family } of this.names.flatMap((name) => all[name] ?? []))
       if (hosts.includes(family === 'IPv4' ? '0.0.0.0' : '::') || hosts.includes(address))
-        now.set(address, keyOf(address))
-    for (const [address, key] of known)
-      if (!now.has(address)) {
+        current.set(address, keyOf(address))
+    for (const [address, key] of installed)
+      if (!current.has(address)) {
         deleteEntry(this.attachment.addresses, key)
-        known.delete(address)
+        installed.delete(address)
       }
-    for (const [address, key] of now)
-      if (!known.has(address)) {
+    for (const [address, key] of current)
+      if (!installed.has(address)) {
         setEntry(this.attachment.addresses, key, new Uint32Array([1]))
-        known.set(address, key)
+        installed.set(address, key)
       }
   }
 }

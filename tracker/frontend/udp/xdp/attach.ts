@@ -59,7 +59,7 @@ export class XdpUnavailableError extends Error {
 /** Attaches the program to an interface. Throws an XdpUnavailableError with the cause and the remedy. */
 export function attach(name: string, port: number): XdpAttachment {
   const opened: number[] = []
-  const keep = (fd: number): number => {
+  const track = (fd: number): number => {
     opened.push(fd)
     return fd
   }
@@ -70,21 +70,21 @@ export function attach(name: string, port: number): XdpAttachment {
     const mac = Object.hasOwn(networkInterfaces(), name) ? networkInterfaces()[name]![0]!.mac : ''
     if (mac === '') throw new XdpUnavailableError(`interface ${name} has no address`)
     const count = queuesOf(name)
-    const sockets = Array.from({ length: count }, () => keep(bareSocket()))
+    const sockets = Array.from({ length: count }, () => track(createXdpSocket()))
     const maps = {
-      map: keep(createMap(XSKMAP, 4, 4, count)),
-      addresses: keep(createMap(HASH, ADDRESS_BYTES, 4, MAX_ADDRESSES)),
-      denied: keep(createMap(LPM_TRIE, NETWORK_KEY_BYTES, 4, MAX_DENIED_NETWORKS)),
-      drops: keep(createMap(ARRAY, 4, DROPS_BYTES, 1)),
+      map: track(createMap(XSKMAP, 4, 4, count)),
+      addresses: track(createMap(HASH, ADDRESS_BYTES, 4, MAX_ADDRESSES)),
+      denied: track(createMap(LPM_TRIE, NETWORK_KEY_BYTES, 4, MAX_DENIED_NETWORKS)),
+      drops: track(createMap(ARRAY, 4, DROPS_BYTES, 1)),
     }
-    const program = keep(loadProgram(redirectProgram(port, mac, maps)))
-    const { link, driver } = attached(program, index, name)
-    keep(link)
+    const program = track(loadProgram(redirectProgram(port, mac, maps)))
+    const { link, driver } = attachInBestMode(program, index, name)
+    track(link)
     close(program)
     return { interface: name, index, port, ...maps, link, sockets, driver }
   } catch (error) {
     for (const fd of opened) close(fd)
-    throw error instanceof BpfError ? new XdpUnavailableError(explain(error, name)) : error
+    throw error instanceof BpfError ? new XdpUnavailableError(describeBpfError(error, name)) : error
   }
 }
 
@@ -122,13 +122,13 @@ function queuesOf(name: string): number {
   }
 }
 
-function bareSocket(): number {
+function createXdpSocket(): number {
   const fd = socket(AF_XDP, SOCK_RAW | SOCK_CLOEXEC, 0) as number
   if (fd < 0) throw new BpfError('creating an AF_XDP socket', errorName())
   return fd
 }
 
-function attached(program: number, index: number, name: string): { link: number; driver: boolean } {
+function attachInBestMode(program: number, index: number, name: string): { link: number; driver: boolean } {
   // In native mode the program would run on the bond's ports, but the sockets are bound to the bond's queues.
   if (existsSync(`/sys/class/net/${name}/bonding`))
     return { link: attachXdp(program, index, GENERIC), driver: false }
@@ -140,7 +140,7 @@ function attached(program: number, index: number, name: string): { link: number;
   }
 }
 
-function explain(error: BpfError, name: string): string {
+function describeBpfError(error: BpfError, name: string): string {
   switch (error.code) {
     case 'EPERM':
     case 'EACCES':

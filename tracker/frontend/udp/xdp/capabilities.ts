@@ -30,7 +30,7 @@ const RLIMIT_MEMLOCK = 8
  * thread keeps the capabilities for attaching. It also passes CAP_IPC_LOCK across execve, because a pod
  * cannot raise its memlock limit. Throws rather than remain root.
  */
-export function becomeUser(attaches: boolean): void {
+export function switchUser(attaches: boolean): void {
   const user = process.env.XDP_USER!
   if (process.getuid!() !== 0) return
   prctl(PR_SET_KEEPCAPS, attaches ? 1 : 0, 0, 0, 0)
@@ -52,7 +52,7 @@ export function becomeUser(attaches: boolean): void {
  * Returns the attachment inherited across execve, or null if there is none. Throws the earlier error if
  * attaching failed.
  */
-export function handedPlace(environment: NodeJS.ProcessEnv): XdpAttachment | null {
+export function inheritedAttachment(environment: NodeJS.ProcessEnv): XdpAttachment | null {
   const text = environment[ATTACHMENT_VARIABLE]
   delete environment[ATTACHMENT_VARIABLE]
   if (text === undefined) return null
@@ -66,7 +66,7 @@ export function handedPlace(environment: NodeJS.ProcessEnv): XdpAttachment | nul
  * Attaches the program, drops the capabilities even if that failed, and re-executes the process. Returns only
  * if `signal` was aborted meanwhile. If execve fails, detaches the program and throws.
  */
-export async function becomeWithout(name: string, port: number, signal: AbortSignal): Promise<void> {
+export async function attachAndReexec(name: string, port: number, signal: AbortSignal): Promise<void> {
   let attachment: XdpAttachment | string
   try {
     attachment = attach(name, port)

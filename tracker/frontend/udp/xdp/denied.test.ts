@@ -10,11 +10,11 @@ import type { AccessOperation } from '../../../swarm/table/access.ts'
 import { allocate, limitsFor, MAX_DENIED_NETWORKS } from '../../../swarm/table/layout.ts'
 import { changeNetworks } from '../../../swarm/table/networks.ts'
 import { Store } from '../../../swarm/table/store.ts'
-import { ENDS, openNamespaces, SERVER_INTERFACE } from './namespaces.case.ts'
+import { TEST_ADDRESSES, openNamespaces, SERVER_INTERFACE } from './namespaces.case.ts'
 
 const [PORT, OTHER_PORT] = [6969, 6970]
 const [CONNECT, ANNOUNCE] = [new Uint8Array(16), new Uint8Array(98).fill(1)]
-const { client, other, client6 } = ENDS
+const { client, other, client6 } = TEST_ADDRESSES
 
 const { reason, atServer, close } = await openNamespaces()
 after(() => close?.())
@@ -22,30 +22,30 @@ const skip = atServer === undefined && reason
 
 async function setUp(t: TestContext) {
   const { attach } = await import('./attach.ts')
-  const { hold } = await import('./map-sync.ts')
+  const { hold: startMapSync } = await import('./map-sync.ts')
   t.mock.timers.enable({ apis: ['setInterval'] })
   const store = new Store(allocate(limitsFor(1 << 20, false), true))
-  let heard = 0
-  const held = await atServer!(async () => {
+  let received = 0
+  const xdpHandle = await atServer!(async () => {
     for (const port of [PORT, OTHER_PORT]) {
-      const socket = createSocket('udp6', () => heard++).bind(port)
+      const socket = createSocket('udp6', () => received++).bind(port)
       t.after(() => socket.close())
       await once(socket, 'listening')
     }
-    return hold(attach(SERVER_INTERFACE, PORT), ['0.0.0.0', '::'], store.buffers)
+    return startMapSync(attach(SERVER_INTERFACE, PORT), ['0.0.0.0', '::'], store.buffers)
   })
-  t.after(held.letGo)
+  t.after(xdpHandle.detach)
   /**
    * Sends a datagram and returns true if it got through. Asserts that it was either received or counted as
    * dropped.
    */
   const passes = async (from: string, bytes = ANNOUNCE, port = PORT): Promise<boolean> => {
-    const before = { heard, all: heard + held.dropped() }
+    const before = { announceDiscovered: received, all: received + xdpHandle.dropped() }
     const socket = createSocket(from === client6 ? 'udp6' : 'udp4').bind(0, from)
-    socket.send(bytes, port, from === client6 ? ENDS.server6 : ENDS.server, () => socket.close())
-    while (heard + held.dropped() === before.all) await new Promise(setImmediate)
-    assert.equal(heard + held.dropped(), before.all + 1)
-    return heard > before.heard
+    socket.send(bytes, port, from === client6 ? TEST_ADDRESSES.server6 : TEST_ADDRESSES.server, () => socket.close())
+    while (received + xdpHandle.dropped() === before.all) await new Promise(setImmediate)
+    assert.equal(received + xdpHandle.dropped(), before.all + 1)
+    return received > before.announceDiscovered
   }
   /** Changes the list, triggers a sync and returns the senders that are then dropped. */
   const change = async (operation: AccessOperation, networks: readonly string[]): Promise<string[]> => {
@@ -55,23 +55,23 @@ async function setUp(t: TestContext) {
     for (const from of [client, other, client6]) if (!(await passes(from))) dropped.push(from)
     return dropped
   }
-  return { held, passes, change }
+  return { held: xdpHandle, passes, change }
 }
 
 test('the XDP program drops and counts datagrams from denied networks and follows list changes', {
   skip,
 }, async (t) => {
-  const { held, change } = await setUp(t)
-  assert.deepEqual(await change('add', [ENDS.othersNetwork]), [other])
+  const { held: xdpHandle, change } = await setUp(t)
+  assert.deepEqual(await change('add', [TEST_ADDRESSES.othersNetwork]), [other])
   assert.deepEqual(await change('add', ['fd99::/127']), [other, client6])
   assert.deepEqual(await change('add', ['10.0.0.0/8']), [client, other, client6])
   assert.deepEqual(await change('remove', ['10.0.0.0/8', 'fd99::/127']), [other])
   assert.deepEqual(await change('replace', [client, client6]), [client, client6])
-  assert.deepEqual(await change('replace', ['10.99.0.8', 'fd99::', ENDS.server, ENDS.server6]), [])
+  assert.deepEqual(await change('replace', ['10.99.0.8', 'fd99::', TEST_ADDRESSES.server, TEST_ADDRESSES.server6]), [])
   assert.deepEqual(await change('replace', ['::/8', '8000::/1']), [client6], 'IPv6 networks do not match IPv4 addresses')
   assert.deepEqual(await change('off', []), [])
-  held.letGo()
-  assert.equal(held.dropped(), 10)
+  xdpHandle.detach()
+  assert.equal(xdpHandle.dropped(), 10)
 })
 
 test('drops connects from denied networks too, but not traffic to other ports', { skip }, async (t) => {

@@ -14,7 +14,7 @@ export class XdpDenyList {
   private readonly attachment: XdpAttachment
   private readonly store: Store
   /** The rows that are in the map, in hex. */
-  private known = new Set<string>()
+  private installed = new Set<string>()
   private sequence = 0
   private readonly counts = new BigUint64Array(DROPS_BYTES / 8)
 
@@ -24,15 +24,15 @@ export class XdpDenyList {
   }
 
   /** Updates the map if the list has changed. Throws if the kernel rejects an update. */
-  look(): void {
+  sync(): void {
     const sequence = networksSequence(this.store)
     if (sequence === this.sequence || (sequence & 1) === 1) return
-    const now = new Set(deniedNetworks(this.store).map((row) => Buffer.from(row).toString('hex')))
+    const current = new Set(deniedNetworks(this.store).map((row) => Buffer.from(row).toString('hex')))
     // Delete first, because the map is no larger than a full list.
-    for (const row of this.known) if (!now.has(row)) deleteEntry(this.attachment.denied, keyOf(row))
+    for (const row of this.installed) if (!current.has(row)) deleteEntry(this.attachment.denied, keyOf(row))
     const value = new Uint32Array([1])
-    for (const row of now) if (!this.known.has(row)) setEntry(this.attachment.denied, keyOf(row), value)
-    this.known = now
+    for (const row of current) if (!this.installed.has(row)) setEntry(this.attachment.denied, keyOf(row), value)
+    this.installed = current
     this.sequence = sequence
   }
 

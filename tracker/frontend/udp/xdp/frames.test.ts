@@ -6,8 +6,8 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { Inbox, Outbox } from '../socket/slots.ts'
-import { Frames } from './frames.ts'
-import { Links } from './link-headers.ts'
+import { FrameCodec } from './frames.ts'
+import { LinkHeaderTable } from './link-headers.ts'
 
 const PORT = 6969
 const FRAME = 2048 + 258
@@ -59,14 +59,14 @@ function setUp() {
   const memory = new ArrayBuffer(3 * 2048)
   const bytes = new Uint8Array(memory)
   const [four, six] = [new Inbox(4, 2), new Inbox(6, 2)]
-  const frames = new Frames(memory, PORT, 5)
+  const frames = new FrameCodec(memory, PORT, 5)
   const read = (frame: readonly number[]) => {
     bytes.fill(0xee)
     bytes.set(frame, FRAME)
     return frames.read(FRAME, frame.length, four, 1, six, 1)
   }
   /** Returns the frame of a response to the most recently read datagram. */
-  const answer = (family: 4 | 6, body: Uint8Array): number[] => {
+  const buildResponse = (family: 4 | 6, body: Uint8Array): number[] => {
     const inbox = family === 4 ? four : six
     const outbox = new Outbox(family, 2, 1472)
     outbox.bytes.set(body)
@@ -75,21 +75,21 @@ function setUp() {
     const length = frames.write(outbox, 0, FRAME)
     return [...bytes.subarray(FRAME, FRAME + length)]
   }
-  return { bytes, four, six, frames, read, answer }
+  return { bytes, four, six, frames, read, answer: buildResponse }
 }
 
 const random = new Random(7)
 const bodyOf = (length: number): Uint8Array => Uint8Array.from({ length }, () => random.below(256))
-const ENDS = [
+const TEST_ADDRESSES = [
   { from: '192.0.2.7', to: '198.51.100.1' },
   { from: '2001:db8::7', to: '2001:db8:1::1' },
 ]
 
 test('extracts a datagram from its frame and addresses the response to its sender', () => {
-  for (const ends of ENDS)
+  for (const ends of TEST_ADDRESSES)
     for (const tag of [undefined, [0x81, 0, 0x20, 5], [0x88, 0xa8, 0, 9]])
       for (const length of [0, 1, 2, 3, 16, 98, 99, 1472]) {
-        const { four, six, read, answer } = setUp()
+        const { four, six, read, answer: buildResponse } = setUp()
         const family = ends.from.includes(':') ? 6 : 4
         const inbox = family === 4 ? four : six
         const ports = { sourcePort: 51413, destinationPort: PORT }
@@ -102,12 +102,12 @@ test('extracts a datagram from its frame and addresses the response to its sende
         const reply = bodyOf(length)
         const back = { from: ends.to, to: ends.from, sourcePort: PORT, destinationPort: 51413, body: reply }
         const expected = frameOf({ ...back, ...tags }, [...CLIENT_MAC, ...OUR_MAC])
-        assert.deepEqual(answer(family, reply), expected, `${ends.from}, ${length} bytes, tag ${tag}`)
+        assert.deepEqual(buildResponse(family, reply), expected, `${ends.from}, ${length} bytes, tag ${tag}`)
       }
 })
 
 test('accepts a partial checksum left by checksum offload and rejects a wrong one', () => {
-  for (const ends of ENDS) {
+  for (const ends of TEST_ADDRESSES) {
     const datagram = { ...ends, sourcePort: 1, destinationPort: PORT, body: bodyOf(99) }
     const family = ends.from.includes(':') ? 6 : 4
     const { read } = setUp()
@@ -126,18 +126,18 @@ test('drops frames with an unusable source or a truncated payload, and never thr
   for (const from of ['::', '::1', 'ff02::1'])
     assert.equal(read(frameOf({ ...base, from, to: '2001:db8::1' })), 0, from)
   assert.equal(read(frameOf({ ...base, from: '192.0.2.1', sourcePort: 0 })), 0)
-  const whole = frameOf({ ...base, from: '192.0.2.1' })
-  assert.equal(read(whole), 4)
-  assert.equal(read(whole.slice(0, -1)), 0)
+  const headerSum = frameOf({ ...base, from: '192.0.2.1' })
+  assert.equal(read(headerSum), 4)
+  assert.equal(read(headerSum.slice(0, -1)), 0)
   for (let i = 0; i < 20_000; i++) {
-    const frame = frameOf({ ...base, ...ENDS[i % 2]!, body: bodyOf(random.below(40)) })
+    const frame = frameOf({ ...base, ...TEST_ADDRESSES[i % 2]!, body: bodyOf(random.below(40)) })
     for (let n = random.below(4); n >= 0; n--) frame[random.below(frame.length)] = random.below(256)
     read(frame.slice(0, 42 + random.below(frame.length)))
   }
 })
 
 test('a link-layer header keeps its number until it is evicted, which invalidates the number', () => {
-  const links = new Links(3)
+  const links = new LinkHeaderTable(3)
   const first = links.number(1, 2, 3, 0)
   assert.notEqual(first, links.number(1, 2, 4, 0))
   assert.equal(links.number(1, 2, 3, 0), first)

@@ -7,7 +7,7 @@
 //   UDP       ports, length, checksum (RFC 768, 8 bytes)
 
 import { ADDRESS_WORDS, type Inbox, type Outbox } from '../socket/slots.ts'
-import { Links } from './link-headers.ts'
+import { LinkHeaderTable } from './link-headers.ts'
 
 /** Size of an Ethernet header without a VLAN tag. */
 const ETHERNET_BYTES = 14
@@ -25,17 +25,17 @@ function fold(sum: number): number {
   return (once + (once >>> 16)) & 0xffff
 }
 
-export class Frames {
+export class FrameCodec {
   private readonly words: Int32Array
   private readonly halves: Uint16Array
-  private readonly links: Links
+  private readonly links: LinkHeaderTable
   private readonly port: number
   /** Keeps the compiler from eliminating the prefetch loads. */
-  seen = 0
+  prefetchSink = 0
 
   /** `port` is the local UDP port, and `seed` seeds the hash in link-headers.ts. */
   constructor(memory: ArrayBuffer, port: number, seed: number) {
-    this.links = new Links(seed)
+    this.links = new LinkHeaderTable(seed)
     this.words = new Int32Array(memory)
     this.halves = new Uint16Array(memory)
     this.port = swap(port)
@@ -44,10 +44,10 @@ export class Frames {
   /**
    * Prefetches the cache lines of an announce. Call it for a whole batch first, so that the misses overlap.
    */
-  readAhead(frame: number): void {
+  prefetch(frame: number): void {
     const { halves } = this
     const h = frame >> 1
-    this.seen = halves[h]! ^ halves[h + 32]! ^ halves[h + 64]!
+    this.prefetchSink = halves[h]! ^ halves[h + 32]! ^ halves[h + 64]!
   }
 
   /**
@@ -66,9 +66,9 @@ export class Frames {
       ip += 4
     }
     const end = frame + length
-    const taken =
+    const accepted =
       type === TYPE4 ? this.read4(ip, end, four, i) : type === TYPE6 && this.read6(ip, end, six, j)
-    if (!taken) return 0
+    if (!accepted) return 0
     const a = halves[h]! | (halves[h + 1]! << 16)
     const b = halves[h + 2]! | (halves[h + 3]! << 16)
     const c = halves[h + 4]! | (halves[h + 5]! << 16)
@@ -93,7 +93,7 @@ export class Frames {
     const addresses = halvesOf(from) + halvesOf(to)
     const rest = halvesOf(words[w]!) + halvesOf(words[w + 1]!) + halvesOf(words[w + 2]!)
     if (fold(addresses + rest) !== 0xffff) return false
-    if (!this.take(ip + 20, ip + total, addresses, true, inbox, i)) return false
+    if (!this.readUdp(ip + 20, ip + total, addresses, true, inbox, i)) return false
     inbox.from[i * ADDRESS_WORDS + 1] = from
     inbox.control[i * inbox.controlWords + 5] = to
     return true
@@ -109,7 +109,7 @@ export class Frames {
     const rest = first | words[w + 3]! | words[w + 4]!
     // Drop multicast, unspecified (::) and loopback (::1) sources.
     if ((first & 0xff) === 0xff || (rest === 0 && (words[w + 5]! & 0xfeffffff) === 0)) return false
-    if (!this.take(udp, udp + total, this.sum(w + 2, 32), false, inbox, i)) return false
+    if (!this.readUdp(udp, udp + total, this.sum(w + 2, 32), false, inbox, i)) return false
     const f = i * ADDRESS_WORDS
     const c = i * inbox.controlWords + 4
     for (let k = 0; k < 4; k++) {
@@ -123,7 +123,7 @@ export class Frames {
    * Copies the UDP datagram at `udp` to the inbox. `addresses` is the checksum of both IP addresses. Returns
    * false if it is truncated or has a wrong checksum.
    */
-  private take(
+  private readUdp(
     udp: number,
     end: number,
     addresses: number,
@@ -138,15 +138,15 @@ export class Frames {
     const checksum = words[u + 1]! >>> 16
     const length = swap(length16) - 8
     if (length < 0 || udp + 8 + length > end || (ports & 0xffff) === 0) return false
-    const kept = Math.min(length, inbox.receiveBytes)
-    const whole = addresses + UDP + length16 + halvesOf(ports) + length16 + checksum
-    let sum = whole + this.copy(words, u + 2, inbox.words, i * inbox.strideWords, kept)
-    if (length > kept) sum += this.sum(u + 2 + (kept >> 2), length - kept)
+    const copiedBytes = Math.min(length, inbox.receiveBytes)
+    const headerSum = addresses + UDP + length16 + halvesOf(ports) + length16 + checksum
+    let sum = headerSum + this.copy(words, u + 2, inbox.words, i * inbox.strideWords, copiedBytes)
+    if (length > copiedBytes) sum += this.sum(u + 2 + (copiedBytes >> 2), length - copiedBytes)
     // Between VMs or containers on one host, checksum offload may never complete. The field then holds only
     // the pseudo-header sum.
     const unfinished = checksum === fold(addresses + UDP + length16)
     if (fold(sum) !== 0xffff && !unfinished && !(checksumOptional && checksum === 0)) return false
-    inbox.lengths[i * 16 + 14] = kept
+    inbox.lengths[i * 16 + 14] = copiedBytes
     inbox.from[i * ADDRESS_WORDS] = ports << 16
     return true
   }
@@ -226,10 +226,10 @@ export class Frames {
   /** Returns the unfolded checksum of `bytes` bytes starting at word `w`. */
   private sum(w: number, bytes: number): number {
     const { words } = this
-    const whole = w + (bytes >> 2)
+    const headerSum = w + (bytes >> 2)
     let sum = 0
-    for (let k = w; k < whole; k++) sum += halvesOf(words[k]!)
-    return (bytes & 3) === 0 ? sum : sum + halvesOf(words[whole]! & ((1 << ((bytes & 3) * 8)) - 1))
+    for (let k = w; k < headerSum; k++) sum += halvesOf(words[k]!)
+    return (bytes & 3) === 0 ? sum : sum + halvesOf(words[headerSum]! & ((1 << ((bytes & 3) * 8)) - 1))
   }
 
   /** Copies `bytes` bytes, rounded up to a whole word, and returns their unfolded checksum. */

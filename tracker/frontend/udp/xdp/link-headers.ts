@@ -15,7 +15,7 @@ const SLOTS = 1 << SLOT_BITS
 /** Number of slots probed per lookup. */
 const MAX_PROBES = 8
 
-export class Links {
+export class LinkHeaderTable {
   private readonly words = new Int32Array(SLOTS * LINK_WORDS)
   /** The current number of each slot. Its upper 4 bits count how often the slot was reused. */
   private readonly numbers = Uint16Array.from({ length: SLOTS }, (_, slot) => slot)

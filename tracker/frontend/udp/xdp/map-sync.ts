@@ -3,7 +3,7 @@
 
 import type { StoreBuffers } from '../../../swarm/table/layout.ts'
 import { Store } from '../../../swarm/table/store.ts'
-import { Addresses } from './addresses.ts'
+import { XdpAddressMap } from './addresses.ts'
 import { detach, type XdpAttachment } from './attach.ts'
 import { XdpDenyList } from './denied.ts'
 
@@ -16,15 +16,15 @@ export type XdpHandle = {
    */
   dropped(): number
   /** Stops the updates and detaches the program. */
-  letGo(): void
+  detach(): void
 }
 
-export function hold(attachment: XdpAttachment, hosts: readonly string[], buffers: StoreBuffers): XdpHandle {
-  const addresses = new Addresses(attachment, hosts)
+export function startMapSync(attachment: XdpAttachment, hosts: readonly string[], buffers: StoreBuffers): XdpHandle {
+  const addresses = new XdpAddressMap(attachment, hosts)
   const denied = new XdpDenyList(attachment, new Store(buffers))
   let attached = true
   let dropped = 0
-  const letGo = (): void => {
+  const stopAndDetach = (): void => {
     clearInterval(timer)
     if (attached) detach(attachment)
     attached = false
@@ -33,12 +33,12 @@ export function hold(attachment: XdpAttachment, hosts: readonly string[], buffer
     try {
       if (attached) call()
     } catch {
-      letGo()
+      stopAndDetach()
     }
   }
   const sync = (): void => {
-    addresses.look()
-    denied.look()
+    addresses.sync()
+    denied.sync()
   }
   const count = (): void => {
     dropped = denied.dropped()
@@ -51,6 +51,6 @@ export function hold(attachment: XdpAttachment, hosts: readonly string[], buffer
       attempt(count)
       return dropped
     },
-    letGo,
+    detach: stopAndDetach,
   }
 }

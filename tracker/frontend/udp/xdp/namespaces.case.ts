@@ -12,7 +12,7 @@ const SYS_SETNS = process.arch === 'x64' ? 308 : 268
 /** Name of the server's veth interface. */
 export const SERVER_INTERFACE = 'vb'
 
-export const ENDS: TestAddresses = {
+export const TEST_ADDRESSES: TestAddresses = {
   server: '10.99.0.100',
   client: '10.99.0.1',
   other: '10.99.0.9',
@@ -41,11 +41,11 @@ export async function openNamespaces() {
   try {
     for (const name of names) run(`ip netns add ${name}`)
     run(`ip -n ${a} link add va type veth peer name ${SERVER_INTERFACE} netns ${b}`)
-    for (const address of [ENDS.client, ENDS.other]) run(`ip -n ${a} addr add ${address}/24 dev va`)
-    for (const address of [ENDS.server, ...ENDS.more])
+    for (const address of [TEST_ADDRESSES.client, TEST_ADDRESSES.other]) run(`ip -n ${a} addr add ${address}/24 dev va`)
+    for (const address of [TEST_ADDRESSES.server, ...TEST_ADDRESSES.more])
       run(`ip -n ${b} addr add ${address}/24 dev ${SERVER_INTERFACE}`)
-    run(`ip -n ${a} addr add ${ENDS.client6}/64 dev va nodad`)
-    run(`ip -n ${b} addr add ${ENDS.server6}/64 dev ${SERVER_INTERFACE} nodad`)
+    run(`ip -n ${a} addr add ${TEST_ADDRESSES.client6}/64 dev va nodad`)
+    run(`ip -n ${b} addr add ${TEST_ADDRESSES.server6}/64 dev ${SERVER_INTERFACE} nodad`)
     for (const [name, device] of [
       [a, 'va'],
       [b, SERVER_INTERFACE],

@@ -2,21 +2,21 @@
 // socket on the same port, and the result gives the reason.
 
 import { type XdpLimits, XdpQueue } from './queue.ts'
-import type { XdpOpened, XdpShare } from './assignment.ts'
+import type { OpenXdpQueues, XdpAssignment } from './assignment.ts'
 
-export function openQueues({ place, queues }: XdpShare, limits: XdpLimits): XdpOpened {
+export function openQueues({ attachment, queues }: XdpAssignment, limits: XdpLimits): OpenXdpQueues {
   const opened: XdpQueue[] = []
   let fault = ''
   for (const queue of queues)
     try {
-      opened.push(new XdpQueue(place, queue, limits))
+      opened.push(new XdpQueue(attachment, queue, limits))
     } catch (error) {
-      fault = `queue ${queue} of ${place.interface}: ${(error as Error).message}`
+      fault = `queue ${queue} of ${attachment.interface}: ${(error as Error).message}`
     }
   return {
-    sockets: opened.flatMap(({ sides }) => sides),
-    polled: opened.map(({ sides }) => sides[0]),
+    sockets: opened.flatMap(({ virtualSockets }) => virtualSockets),
+    polled: opened.map(({ virtualSockets }) => virtualSockets[0]),
     queues: opened.length,
-    fault,
+    error: fault,
   }
 }

@@ -107,11 +107,11 @@ class Assembler {
   jump(to: string): this {
     return this.put(0x05, 0, 0, to, 0)
   }
-  when(condition: number, register: number, value: number, to: string): this {
+  jumpIf(condition: number, register: number, value: number, to: string): this {
     return this.put(condition, register, 0, to, value)
   }
   /** Jumps to `to` if `bytes` bytes from `register` extend past the end of the frame. */
-  unlessThere(register: number, bytes: number, to: string): this {
+  jumpIfPastEnd(register: number, bytes: number, to: string): this {
     return this.copy(R3, register).add(R3, bytes).put(0x2d, R3, END, to, 0)
   }
   map(target: number, fd: number): this {
@@ -153,17 +153,17 @@ export function redirectProgram(
   const wanted = ((port & 0xff) << 8) | (port >>> 8)
   const a = new Assembler()
   a.copy(CONTEXT, R1).load(WORD, R2, CONTEXT, DATA).load(WORD, END, CONTEXT, DATA_END)
-  a.unlessThere(R2, MIN_FRAME_BYTES, 'pass')
-  a.load(WORD, R4, R2, 0).when(UNEQUAL, R4, own.getInt32(0, true), 'pass')
-  a.load(HALF, R4, R2, 4).when(UNEQUAL, R4, own.getUint16(4, true), 'pass')
+  a.jumpIfPastEnd(R2, MIN_FRAME_BYTES, 'pass')
+  a.load(WORD, R4, R2, 0).jumpIf(UNEQUAL, R4, own.getInt32(0, true), 'pass')
+  a.load(HALF, R4, R2, 4).jumpIf(UNEQUAL, R4, own.getUint16(4, true), 'pass')
   a.load(HALF, TYPE, R2, 12).copy(PACKET, R2).add(PACKET, 14)
-  for (const tag of TAGS) a.when(EQUAL, TYPE, tag, 'tagged')
+  for (const tag of TAGS) a.jumpIf(EQUAL, TYPE, tag, 'tagged')
   a.jump('untagged').name('tagged').load(HALF, TYPE, R2, 16).add(PACKET, 4).name('untagged')
-  a.when(UNEQUAL, TYPE, IPV4, 'six').unlessThere(PACKET, 28 + ACTION_END, 'pass')
-  a.load(BYTE, R4, PACKET, 0).when(UNEQUAL, R4, 0x45, 'pass')
-  a.load(BYTE, R4, PACKET, 9).when(UNEQUAL, R4, UDP, 'pass')
-  a.load(HALF, R4, PACKET, 6).when(ANY_BIT, R4, FRAGMENT, 'pass')
-  a.load(HALF, R4, PACKET, 22).when(UNEQUAL, R4, wanted, 'pass')
+  a.jumpIf(UNEQUAL, TYPE, IPV4, 'six').jumpIfPastEnd(PACKET, 28 + ACTION_END, 'pass')
+  a.load(BYTE, R4, PACKET, 0).jumpIf(UNEQUAL, R4, 0x45, 'pass')
+  a.load(BYTE, R4, PACKET, 9).jumpIf(UNEQUAL, R4, UDP, 'pass')
+  a.load(HALF, R4, PACKET, 6).jumpIf(ANY_BIT, R4, FRAGMENT, 'pass')
+  a.load(HALF, R4, PACKET, 22).jumpIf(UNEQUAL, R4, wanted, 'pass')
   a.load(WORD, REQUEST_ACTION, PACKET, 28 + ACTION)
   for (const key of [FROM, TO]) {
     a.set(R4, 0).store(DOUBLE, STACK, key, R4)
@@ -172,23 +172,23 @@ export function redirectProgram(
   }
   a.set(R4, 4).store(WORD, STACK, VERSION, R4).jump('ours')
   a.name('six')
-    .when(UNEQUAL, TYPE, IPV6, 'pass')
-    .unlessThere(PACKET, 48 + ACTION_END, 'pass')
-  a.load(BYTE, R4, PACKET, 6).when(UNEQUAL, R4, UDP, 'pass')
-  a.load(HALF, R4, PACKET, 42).when(UNEQUAL, R4, wanted, 'pass')
+    .jumpIf(UNEQUAL, TYPE, IPV6, 'pass')
+    .jumpIfPastEnd(PACKET, 48 + ACTION_END, 'pass')
+  a.load(BYTE, R4, PACKET, 6).jumpIf(UNEQUAL, R4, UDP, 'pass')
+  a.load(HALF, R4, PACKET, 42).jumpIf(UNEQUAL, R4, wanted, 'pass')
   a.load(WORD, REQUEST_ACTION, PACKET, 48 + ACTION)
   // The two addresses are adjacent on the stack, in the same order as in the header.
   for (let at = 0; at < 2 * ADDRESS_BYTES; at += 4)
     a.load(WORD, R4, PACKET, 8 + at).store(WORD, STACK, FROM + at, R4)
   a.set(R4, 6).store(WORD, STACK, VERSION, R4)
   a.name('ours').map(R1, addresses).copy(R2, STACK).add(R2, TO).call(MAP_LOOKUP)
-  a.when(EQUAL_64, R0, 0, 'pass')
+  a.jumpIf(EQUAL_64, R0, 0, 'pass')
   a.set(R4, (NETWORK_KEY_BYTES - 4) * 8).store(WORD, STACK, NETWORK, R4)
-  a.map(R1, denied).copy(R2, STACK).add(R2, NETWORK).call(MAP_LOOKUP).when(EQUAL_64, R0, 0, 'allowed')
+  a.map(R1, denied).copy(R2, STACK).add(R2, NETWORK).call(MAP_LOOKUP).jumpIf(EQUAL_64, R0, 0, 'allowed')
   a.load(WORD, R2, CONTEXT, QUEUE).put(AND, R2, 0, 0, MAX_QUEUES - 1)
   a.put(SHIFT_LEFT, R2, 0, 0, LINE_BITS).value(R1, drops).put(ADD_REGISTER, R1, R2, 0, 0)
   a.set(R2, 1).put(ATOMIC_ADD, R1, R2, 0, 0).set(R0, XDP_DROP).end()
-  a.name('allowed').when(EQUAL, REQUEST_ACTION, CONNECT, 'pass')
+  a.name('allowed').jumpIf(EQUAL, REQUEST_ACTION, CONNECT, 'pass')
   // If the queue has no socket, the frame passes to the kernel.
   a.map(R1, map).load(WORD, R2, CONTEXT, QUEUE).set(R3, XDP_PASS).call(REDIRECT_MAP).end()
   return a.name('pass').set(R0, XDP_PASS).end().bytes()

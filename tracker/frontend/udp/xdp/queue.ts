@@ -24,7 +24,7 @@ import {
 import { Inbox, Outbox } from '../socket/slots.ts'
 import type { UdpSocket } from '../socket/socket.ts'
 import type { XdpAttachment } from './attach.ts'
-import { Frames } from './frames.ts'
+import { FrameCodec } from './frames.ts'
 
 const FRAME_BYTES = 2048
 /** Approximate size that the kernel charges to a socket buffer for a small datagram. */
@@ -90,7 +90,7 @@ class Ring {
 export type XdpLimits = {
   /** Maximum number of datagrams per iteration and IP version. */
   readonly batch: number
-  readonly answerBytes: number
+  readonly maxResponseBytes: number
   readonly seed: number
 }
 
@@ -100,18 +100,18 @@ export class XdpQueue {
    * The IPv4 and the IPv6 socket. Receiving on the IPv4 one reads the ring for both, so it must be polled
    * first.
    */
-  readonly sides: readonly [FamilySocket, FamilySocket]
-  private readonly frames: Frames
+  readonly virtualSockets: readonly [FamilySocket, FamilySocket]
+  private readonly frames: FrameCodec
   private readonly memory: Mapped
-  private readonly receiving: Ring
-  private readonly sending: Ring
+  private readonly rx: Ring
+  private readonly tx: Ring
   private readonly fill: Ring
   private readonly completion: Ring
   /** Addresses of the free send frames. */
   private readonly free = new Int32Array(SEND_FRAMES)
   private freeCount = 0
   /** Number of frames left in the RX ring after the last `receive`. */
-  more = 0
+  remainingFrames = 0
 
   /**
    * Configures and binds the socket of a queue. If the kernel rejects a step, closes the socket and throws.
@@ -127,31 +127,31 @@ export class XdpQueue {
     scratch[2] = bytes
     scratch[4] = FRAME_BYTES
     scratch[5] = HEADROOM
-    this.call('registering packet memory', setsockopt(this.fd, SOL_XDP, MEMORY, scratchAddress, 32))
+    this.checkResult('registering packet memory', setsockopt(this.fd, SOL_XDP, MEMORY, scratchAddress, 32))
     this.set(FILL_RING, RECEIVE_FRAMES)
     this.set(COMPLETION_RING, SEND_FRAMES)
     this.set(RECEIVE_RING, RECEIVE_FRAMES)
     this.set(SEND_RING, SEND_FRAMES)
     // struct xdp_mmap_offsets has four 64-bit fields per ring: producer, consumer, entries and flags.
     scratch[64] = 128
-    this.call('setting up the rings', getsockopt(this.fd, SOL_XDP, MMAP_OFFSETS, scratchAddress, scratchAddress + 256))
+    this.checkResult('setting up the rings', getsockopt(this.fd, SOL_XDP, MMAP_OFFSETS, scratchAddress, scratchAddress + 256))
     const offsets = [0, 8, 16, 24].map((at) => [scratch[at]!, scratch[at + 2]!, scratch[at + 4]!])
-    this.receiving = new Ring(this.fd, 0, RECEIVE_FRAMES, 4, offsets[0]!)
-    this.sending = new Ring(this.fd, 1, SEND_FRAMES, 4, offsets[1]!)
+    this.rx = new Ring(this.fd, 0, RECEIVE_FRAMES, 4, offsets[0]!)
+    this.tx = new Ring(this.fd, 1, SEND_FRAMES, 4, offsets[1]!)
     this.fill = new Ring(this.fd, 2, RECEIVE_FRAMES, 2, offsets[2]!)
     this.completion = new Ring(this.fd, 3, SEND_FRAMES, 2, offsets[3]!)
-    this.frames = new Frames(memory.buffer, attachment.port, limits.seed)
+    this.frames = new FrameCodec(memory.buffer, attachment.port, limits.seed)
     for (let i = 0; i < RECEIVE_FRAMES; i++) this.recycle(i * FRAME_BYTES)
     Atomics.store(this.fill.words, this.fill.producer, this.fill.at)
     for (let i = 0; i < SEND_FRAMES; i++)
       this.free[this.freeCount++] = (RECEIVE_FRAMES + i) * FRAME_BYTES + (i % FIRST_LINES) * 64 + HEADROOM
-    this.sides = [
+    this.virtualSockets = [
       new FamilySocket(this, 4, attachment.port, limits),
       new FamilySocket(this, 6, attachment.port, limits),
     ]
     // struct sockaddr_xdp: family and flags, interface, queue, shared UMEM descriptor.
     scratch.set([AF_XDP | ((XDP_COPY | XDP_USE_NEED_WAKEUP) << 16), attachment.index, queue, 0])
-    this.call('bind', bind(this.fd, scratchAddress, 16))
+    this.checkResult('bind', bind(this.fd, scratchAddress, 16))
     scratch[0] = SEND_BUDGET
     setsockopt(this.fd, SOL_XDP, MAX_TX_SKB_BUDGET, scratchAddress, 4)
     // From here on, the program redirects this queue's frames to the socket.
@@ -160,10 +160,10 @@ export class XdpQueue {
 
   private set(option: number, value: number): void {
     scratch[0] = value
-    this.call('setting up the rings', setsockopt(this.fd, SOL_XDP, option, scratchAddress, 4))
+    this.checkResult('setting up the rings', setsockopt(this.fd, SOL_XDP, option, scratchAddress, 4))
   }
 
-  private call(step: string, result: number): void {
+  private checkResult(step: string, result: number): void {
     if (result === 0) return
     const code = errorName()
     close(this.fd)
@@ -173,26 +173,26 @@ export class XdpQueue {
 
   /** Reads a batch from the RX ring and sorts it into both inboxes. */
   receive(): void {
-    const [four, six] = this.sides
+    const [four, six] = this.virtualSockets
     // The IPv6 inbox has not been consumed yet.
     if (six.count > 0) return
-    const { receiving, frames } = this
-    const { words, entries, mask } = receiving
-    const available = (Atomics.load(words, receiving.producer) - receiving.at) | 0
+    const { rx, frames } = this
+    const { words, entries, mask } = rx
+    const available = (Atomics.load(words, rx.producer) - rx.at) | 0
     const n = Math.min(available, four.inbox.slots)
-    this.more = available - n
+    this.remainingFrames = available - n
     if (n === 0) return
-    for (let i = 0; i < n; i++) frames.readAhead(words[entries + ((receiving.at + i) & mask) * 4]!)
+    for (let i = 0; i < n; i++) frames.prefetch(words[entries + ((rx.at + i) & mask) * 4]!)
     for (let i = 0; i < n; i++) {
-      const entry = entries + (receiving.at & mask) * 4
+      const entry = entries + (rx.at & mask) * 4
       const frame = words[entry]!
       const family = frames.read(frame, words[entry + 2]!, four.inbox, four.count, six.inbox, six.count)
       if (family === 4) four.count++
       else if (family === 6) six.count++
       this.recycle(frame)
-      receiving.at = (receiving.at + 1) | 0
+      rx.at = (rx.at + 1) | 0
     }
-    Atomics.store(words, receiving.consumer, receiving.at)
+    Atomics.store(words, rx.consumer, rx.at)
     Atomics.store(this.fill.words, this.fill.producer, this.fill.at)
   }
 
@@ -209,33 +209,33 @@ export class XdpQueue {
   send(outbox: Outbox): number {
     const n = outbox.count
     outbox.count = 0
-    const { sending, frames, free } = this
-    const { words, entries, mask } = sending
-    this.reap()
+    const { tx, frames, free } = this
+    const { words, entries, mask } = tx
+    this.reclaimSendFrames()
     let sent = 0
     for (; sent < n; sent++) {
       if (this.freeCount === 0) {
         this.flush()
-        this.reap()
+        this.reclaimSendFrames()
         if (this.freeCount === 0) break
       }
       const frame = free[this.freeCount - 1]!
       const length = frames.write(outbox, sent, frame)
       if (length === 0) continue
       this.freeCount--
-      const entry = entries + (sending.at & mask) * 4
+      const entry = entries + (tx.at & mask) * 4
       words[entry] = frame
       words[entry + 1] = 0
       words[entry + 2] = length
       words[entry + 3] = 0
-      sending.at = (sending.at + 1) | 0
+      tx.at = (tx.at + 1) | 0
     }
     this.flush()
     return sent
   }
 
   /** Moves completed send frames back to the free list. */
-  private reap(): void {
+  private reclaimSendFrames(): void {
     const { completion, free } = this
     const { words, entries, mask } = completion
     const end = Atomics.load(words, completion.producer)
@@ -249,7 +249,7 @@ export class XdpQueue {
    * Submits the TX ring. Frames that the kernel does not take now are sent by the next call or by poll(2).
    */
   private flush(): void {
-    const { words, producer, consumer, at } = this.sending
+    const { words, producer, consumer, at } = this.tx
     Atomics.store(words, producer, at)
     for (let i = 0; i < SEND_CALLS && Atomics.load(words, consumer) !== at; i++) {
       if ((sendto(this.fd, 0, 0, MSG_DONTWAIT, 0, 0) as number) >= 0) continue
@@ -264,7 +264,7 @@ export class XdpQueue {
    */
   close(): void {
     close(this.fd)
-    for (const { mapped } of [this.receiving, this.sending, this.fill, this.completion]) unmapMemory(mapped)
+    for (const { mapped } of [this.rx, this.tx, this.fill, this.completion]) unmapMemory(mapped)
     unmapMemory(this.memory)
   }
 
@@ -285,22 +285,22 @@ class FamilySocket implements UdpSocket {
   readonly inbox: Inbox
   readonly outbox: Outbox
   readonly sendErrors = 0
-  readonly quickToAsk = true
+  readonly pollsWithoutSyscall = true
   /** Number of datagrams in the inbox that `receive` has not returned yet. */
   count = 0
   private readonly queue: XdpQueue
 
-  constructor(queue: XdpQueue, family: 4 | 6, port: number, { batch, answerBytes }: XdpLimits) {
+  constructor(queue: XdpQueue, family: 4 | 6, port: number, { batch, maxResponseBytes }: XdpLimits) {
     this.queue = queue
     this.fd = queue.fd
     this.family = family
     this.port = port
     this.inbox = new Inbox(family, batch)
-    this.outbox = new Outbox(family, batch, answerBytes)
+    this.outbox = new Outbox(family, batch, maxResponseBytes)
   }
 
-  get moreWaits(): boolean {
-    return this.queue.more > 0
+  get hasMoreQueued(): boolean {
+    return this.queue.remainingFrames > 0
   }
 
   receive(): number {

@@ -10,7 +10,7 @@ import { producerBuffers } from '../../../threads/producer.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { socketCases } from '../socket/socket.case.ts'
 import { createEventFd, startUdpWorkers, type UdpOptions } from '../start.ts'
-import { ENDS, openNamespaces, SERVER_INTERFACE } from './namespaces.case.ts'
+import { TEST_ADDRESSES, openNamespaces, SERVER_INTERFACE } from './namespaces.case.ts'
 
 const { reason, atServer, close } = await openNamespaces()
 
@@ -25,20 +25,20 @@ else {
       // A second tracker cannot attach to the interface, so let it fail on its regular socket.
       const xdp = options.port === 0 ? attach(SERVER_INTERFACE, at) : null
       const workers = await startUdpWorkers({ ...options, port: at, xdp })
-      assert.deepEqual(workers.xdp, { queues: 1, faults: [] })
+      assert.deepEqual(workers.xdp, { queues: 1, errors: [] })
       return workers
     })
-  socketCases('xdp', { useDgram: false, respondsFromRequestAddress: true, ends: ENDS, start })
+  socketCases('xdp', { useDgram: false, respondsFromRequestAddress: true, addresses: TEST_ADDRESSES, start })
 
   test('counts datagrams that the XDP program drops, although no worker receives them', async (t) => {
     // Disable the periodic sync, which would see the addresses of this thread's client namespace.
     t.mock.timers.enable({ apis: ['setInterval'] })
     const { store, buffers, controlBuffer: control } = new LocalReplica(16 << 20)
-    changeNetworks(store, 'add', 0, parseNetwork(ENDS.othersNetwork)!)
+    changeNetworks(store, 'add', 0, parseNetwork(TEST_ADDRESSES.othersNetwork)!)
     const producers = [producerBuffers(1024, 1024, await createEventFd())]
-    const workers = await start({ hosts: [ENDS.server], port: 0, buffers, control, producers })
+    const workers = await start({ hosts: [TEST_ADDRESSES.server], port: 0, buffers, control, producers })
     t.after(() => workers.stop())
-    const denied = await UdpClient.open(ENDS.server, workers.ports.udp, ENDS.other)
+    const denied = await UdpClient.open(TEST_ADDRESSES.server, workers.ports.udp, TEST_ADDRESSES.other)
     t.after(() => denied.close())
     denied.sendRaw(new Uint8Array(98).fill(1))
     while (workers.counters().deniedNetwork === 0) await new Promise(setImmediate)

@@ -5,11 +5,11 @@
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
 
 /** Maximum number of peers per replica. Each takes about 300 bytes. */
-const MAX_BROWSERS = 262_144
+const MAX_PEERS = 262_144
 /** Maximum number of torrents per connection. */
 const MAX_TORRENTS_PER_CLIENT = 1024
 /** Maximum number of connections per peer. */
-const MAX_CLIENTS_PER_BROWSER = 4
+const MAX_CLIENTS_PER_PEER = 4
 /** Maximum number of recent signaling partners remembered per peer. */
 const MAX_RECENT_PARTNERS = 32
 /** How long a signaling partner is remembered, in milliseconds. Clients abandon an offer after 50 s. */
@@ -21,10 +21,10 @@ export type Origin = { readonly v6: boolean; readonly words: Int32Array }
 /** One WebSocket connection. */
 export interface Client {
   readonly from: Origin
-  readonly gone: boolean
+  readonly isClosed: boolean
   /** The passkey from the connection's URL, if any. */
-  readonly shown: PresentedCredential
-  readonly browsers: Set<Browser>
+  readonly credential: PresentedCredential
+  readonly peers: Set<WebPeer>
   /** Sends a message. Returns false if it was dropped because the client is not reading. */
   send(text: string): boolean
 }
@@ -36,91 +36,91 @@ export type AnnouncedState = {
   readonly uploadedBytes: number
 }
 
-export type Browser = {
+export type WebPeer = {
   /** The info_hash followed by the peer_id: 40 characters. */
   readonly key: string
   /** The peer's connections, oldest first. */
   clients: Client[]
   /** The connection that announced last. */
-  speaker: Client
-  said: AnnouncedState
+  activeClient: Client
+  state: AnnouncedState
   /** The peer_ids from which it recently received an offer or answer, newest last. */
-  heard: { readonly from: string; readonly atMs: number }[]
+  recentSignals: { readonly from: string; readonly atMs: number }[]
 }
 
 /** Records that the peer received an offer or answer from `from`. */
-export function noteSignalFrom(browser: Browser, from: string, nowMs: number): void {
-  browser.heard = browser.heard
+export function noteSignalFrom(peer: WebPeer, from: string, nowMs: number): void {
+  peer.recentSignals = peer.recentSignals
     .slice(1 - MAX_RECENT_PARTNERS)
     .filter(({ atMs }) => nowMs - atMs < PARTNER_TTL_MS)
-  browser.heard.push({ from, atMs: nowMs })
+  peer.recentSignals.push({ from, atMs: nowMs })
 }
 
 /**
  * True if the peer recently received signaling from `from`, so the two are about to connect. If offers
  * crossed, each client would discard a different connection as a duplicate and both would be lost.
  */
-export const hasRecentSignalFrom = (browser: Browser, from: string, nowMs: number): boolean =>
-  browser.heard.some((one) => one.from === from && nowMs - one.atMs < PARTNER_TTL_MS)
+export const hasRecentSignalFrom = (peer: WebPeer, from: string, nowMs: number): boolean =>
+  peer.recentSignals.some((one) => one.from === from && nowMs - one.atMs < PARTNER_TTL_MS)
 
-export class BrowserRegistry {
-  private readonly all = new Map<string, Browser>()
-  private round: Iterator<Browser> = this.all.values()
+export class PeerRegistry {
+  private readonly all = new Map<string, WebPeer>()
+  private round: Iterator<WebPeer> = this.all.values()
 
   get size(): number {
     return this.all.size
   }
 
-  get(key: string): Browser | undefined {
+  get(key: string): WebPeer | undefined {
     return this.all.get(key)
   }
 
   /** Registers or updates a peer for a connection. Returns false if a limit is reached. */
-  enter(key: string, client: Client, { seeder, downloadedBytes, uploadedBytes }: AnnouncedState): boolean {
-    const said = { seeder, downloadedBytes, uploadedBytes }
-    let browser = this.all.get(key)
-    if (browser?.speaker === client) {
-      browser.said = said
+  register(key: string, client: Client, { seeder, downloadedBytes, uploadedBytes }: AnnouncedState): boolean {
+    const state = { seeder, downloadedBytes, uploadedBytes }
+    let peer = this.all.get(key)
+    if (peer?.activeClient === client) {
+      peer.state = state
       return true
     }
-    if (client.browsers.size >= MAX_TORRENTS_PER_CLIENT) return false
-    if (browser === undefined) {
-      if (this.all.size >= MAX_BROWSERS) return false
-      browser = { key, clients: [], speaker: client, said, heard: [] }
-      this.all.set(key, browser)
+    if (client.peers.size >= MAX_TORRENTS_PER_CLIENT) return false
+    if (peer === undefined) {
+      if (this.all.size >= MAX_PEERS) return false
+      peer = { key, clients: [], activeClient: client, state, recentSignals: [] }
+      this.all.set(key, peer)
     }
-    browser.said = said
-    browser.speaker = client
-    if (client.browsers.has(browser)) return true
-    browser.clients.push(client)
-    client.browsers.add(browser)
-    if (browser.clients.length > MAX_CLIENTS_PER_BROWSER)
-      browser.clients.splice(1, 1)[0]!.browsers.delete(browser)
+    peer.state = state
+    peer.activeClient = client
+    if (client.peers.has(peer)) return true
+    peer.clients.push(client)
+    client.peers.add(peer)
+    if (peer.clients.length > MAX_CLIENTS_PER_PEER)
+      peer.clients.splice(1, 1)[0]!.peers.delete(peer)
     return true
   }
 
   /**
    * Removes a connection from a peer. Returns true if it was the last one, in which case the peer is removed.
    */
-  leave(browser: Browser, client: Client): boolean {
-    client.browsers.delete(browser)
-    browser.clients = browser.clients.filter((each) => each !== client)
-    const last = browser.clients.at(-1)
+  unregister(peer: WebPeer, client: Client): boolean {
+    client.peers.delete(peer)
+    peer.clients = peer.clients.filter((each) => each !== client)
+    const last = peer.clients.at(-1)
     if (last !== undefined) {
-      if (browser.speaker === client) browser.speaker = last
+      if (peer.activeClient === client) peer.activeClient = last
       return false
     }
-    return this.all.delete(browser.key)
+    return this.all.delete(peer.key)
   }
 
   /** Removes a peer with all its connections, for example when its torrent is denied. */
-  drop(browser: Browser): void {
-    for (const client of browser.clients) client.browsers.delete(browser)
-    this.all.delete(browser.key)
+  drop(peer: WebPeer): void {
+    for (const client of peer.clients) client.peers.delete(peer)
+    this.all.delete(peer.key)
   }
 
   /** Yields the next `count` peers in round-robin order, or fewer at the end of a round. */
-  *next(count: number): Generator<Browser> {
+  *next(count: number): Generator<WebPeer> {
     for (let i = 0; i < count; i++) {
       const { value, done } = this.round.next()
       if (done === true) {

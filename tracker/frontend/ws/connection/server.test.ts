@@ -12,12 +12,12 @@ import { WebSockets } from './server.ts'
 
 const EMPTY_STATE = { seeder: false, downloadedBytes: 0, uploadedBytes: 0 }
 
-class World {
+class Fixture {
   nowMs = 0
   readonly counts = webCounts()
-  readonly heard: string[] = []
+  readonly received: string[] = []
   readonly clients: Client[] = []
-  gone = 0
+  closedCount = 0
   /** Number of messages that may still be processed in this iteration. */
   left = Number.POSITIVE_INFINITY
   private tasks: { turn(): void }[] = []
@@ -27,9 +27,9 @@ class World {
     now: () => this.nowMs,
     message: (client, text) => {
       if (!this.clients.includes(client)) this.clients.push(client)
-      this.heard.push(text)
+      this.received.push(text)
     },
-    closed: () => this.gone++,
+    closed: () => this.closedCount++,
   })
   private readonly server = createServer()
 
@@ -56,9 +56,9 @@ class World {
     const { port } = this.server.address() as AddressInfo
     const socket = new WebSocket(`ws://127.0.0.1:${port}/announce`, options)
     await once(socket, 'open')
-    const before = this.heard.length
+    const before = this.received.length
     socket.send('hello')
-    await this.until(() => this.heard.length > before)
+    await this.until(() => this.received.length > before)
     return socket
   }
 
@@ -69,7 +69,7 @@ class World {
   }
 
   /** Advances the clock, with one sweep per second. */
-  pass(seconds: number): void {
+  advance(seconds: number): void {
     for (let i = 0; i < seconds; i++) this.sockets.sweep((this.nowMs += 1000))
   }
 
@@ -79,40 +79,40 @@ class World {
 }
 
 test('accepts text and binary messages, and closes with 1009 on an oversized one', async (t) => {
-  const w = new World()
+  const w = new Fixture()
   await w.open(t)
   const socket = await w.client()
   socket.send(Buffer.from('é'))
   socket.send('x'.repeat(1025))
   const [code] = await once(socket, 'close')
-  await w.until(() => w.gone === 1)
-  assert.deepEqual([code, w.heard, w.counts.closedProtocolError], [1009, ['hello', 'é'], 1])
+  await w.until(() => w.closedCount === 1)
+  assert.deepEqual([code, w.received, w.counts.closedProtocolError], [1009, ['hello', 'é'], 1])
 })
 
 test('keeps clients that respond to pings, and closes unresponsive ones and those without torrents', async (t) => {
-  const w = new World()
+  const w = new Fixture()
   await w.open(t)
   const [alive, dead] = [await w.client(), await w.client({ autoPong: false })]
   for (const client of w.clients)
-    client.browsers.add({ key: '', clients: [], speaker: client, said: EMPTY_STATE, heard: [] })
+    client.peers.add({ key: '', clients: [], activeClient: client, state: EMPTY_STATE, recentSignals: [] })
   const pinged = once(alive, 'ping')
-  w.pass(31)
+  w.advance(31)
   await pinged
   // The pong arrives before this message.
   alive.send('still here')
-  await w.until(() => w.heard.includes('still here'))
-  w.pass(31)
-  await w.until(() => w.gone === 1)
+  await w.until(() => w.received.includes('still here'))
+  w.advance(31)
+  await w.until(() => w.closedCount === 1)
   assert.deepEqual([w.sockets.size, w.counts.closedSilent, alive.readyState], [1, 1, alive.OPEN])
-  w.clients[0]!.browsers.clear()
-  w.pass(61)
-  await w.until(() => w.gone === 2)
+  w.clients[0]!.peers.clear()
+  w.advance(61)
+  await w.until(() => w.closedCount === 2)
   assert.equal(w.counts.closedSilent, 2)
   dead.terminate()
 })
 
 test('stops sending to a client that does not read, and closes it after a timeout', async (t) => {
-  const w = new World()
+  const w = new Fixture()
   await w.open(t)
   const socket = await w.client()
   socket.pause()
@@ -123,53 +123,53 @@ test('stops sending to a client that does not read, and closes it after a timeou
     if (++sent % 16 === 0) await new Promise((done) => setImmediate(done))
     assert(sent < 1000, 'send() must eventually report backpressure')
   }
-  w.pass(32)
-  await w.until(() => w.gone === 1)
-  assert.deepEqual([w.counts.closedUnread, client.gone, client.send('more')], [1, true, false])
+  w.advance(32)
+  await w.until(() => w.closedCount === 1)
+  assert.deepEqual([w.counts.closedUnread, client.isClosed, client.send('more')], [1, true, false])
   socket.terminate()
 })
 
 test('throttles a burst of messages without losing any', async (t) => {
-  const w = new World()
+  const w = new Fixture()
   await w.open(t)
   const socket = await w.client()
   for (let i = 0; i < 5000; i++) socket.send(`${i}`.padStart(200))
-  let [before, maxPerIteration] = [w.heard.length, 0]
-  while (w.heard.length < 5001) {
+  let [before, maxPerIteration] = [w.received.length, 0]
+  while (w.received.length < 5001) {
     const { paused } = w.counts
     await w.until(() => {
-      maxPerIteration = Math.max(maxPerIteration, w.heard.length - before)
-      before = w.heard.length
+      maxPerIteration = Math.max(maxPerIteration, w.received.length - before)
+      before = w.received.length
       return w.counts.paused > paused || before === 5001
     })
     w.sockets.sweep(0)
   }
   assert.equal(maxPerIteration, 1)
-  assert.equal(Number(w.heard.at(-1)), 4999)
+  assert.equal(Number(w.received.at(-1)), 4999)
   assert(w.counts.paused > 0)
   socket.terminate()
 })
 
 test("defers messages beyond the iteration's work budget and keeps their order", async (t) => {
-  const w = new World()
+  const w = new Fixture()
   await w.open(t)
   const socket = await w.client()
   w.left = 2
   for (let i = 0; i < 10; i++) socket.send(`${i}`)
   await w.until(() => w.counts.paused > 0)
-  assert.deepEqual(w.heard, ['hello', '0', '1'])
-  while (w.heard.length < 11) {
-    const before = w.heard.length
+  assert.deepEqual(w.received, ['hello', '0', '1'])
+  while (w.received.length < 11) {
+    const before = w.received.length
     w.turn(3)
-    assert(w.heard.length <= before + 3)
+    assert(w.received.length <= before + 3)
     await new Promise((done) => setImmediate(done))
   }
-  assert.deepEqual(w.heard.slice(1).map(Number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9])
+  assert.deepEqual(w.received.slice(1).map(Number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9])
   socket.terminate()
 })
 
 test('closes all clients with 1001 and the reason on shutdown', async (t) => {
-  const w = new World()
+  const w = new Fixture()
   await w.open(t)
   const socket = await w.client()
   const closed = once(socket, 'close')

@@ -8,20 +8,20 @@ import type { Duplex } from 'node:stream'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { PresentedCredential } from '../../auth/presented-credential.ts'
 import type { WebCounts } from './counters.ts'
-import type { Browser, Client, Origin } from './peer-registry.ts'
+import type { WebPeer, Client, Origin } from './peer-registry.ts'
 
 /** Maximum number of unread bytes per client. Further messages to it are dropped. */
 const MAX_UNREAD_BYTES = 128 * 1024
 /** Maximum number of unread bytes over all clients. */
 const MAX_TOTAL_UNREAD_BYTES = 64 * 1024 * 1024
 /** A client that reads nothing for this long is disconnected, in milliseconds. */
-const UNREAD_MS = 30_000
+const UNREAD_TIMEOUT_MS = 30_000
 /**
  * Interval between pings, in milliseconds. A client that has not responded by the next one is disconnected.
  */
-const PING_MS = 30_000
+const PING_INTERVAL_MS = 30_000
 /** Idle timeout for a client without torrents, in milliseconds. */
-const IDLE_MS = 60_000
+const IDLE_TIMEOUT_MS = 60_000
 /** Maximum number of messages per client between two sweeps. Reading then pauses until the next sweep. */
 const MAX_MESSAGES_PER_SWEEP = 64
 /**
@@ -31,7 +31,7 @@ const MAX_QUEUED_BYTES = 64 * 1024 * 1024
 /** Estimated memory overhead per queued message, in bytes. */
 const MESSAGE_OVERHEAD_BYTES = 128
 /** How long clients have to close their side at shutdown, in milliseconds. */
-const CLOSE_MS = 1000
+const CLOSE_TIMEOUT_MS = 1000
 /** Close code 1001, Going Away (RFC 6455, section 7.4.1). */
 const GOING_AWAY = 1001
 
@@ -69,17 +69,17 @@ export type WebSocketsOptions = {
  * Bytes buffered over all clients. `unread` is output that they have not read, and `unheard` is input that
  * has not been processed.
  */
-type BufferTotals = { unread: number; unheard: number }
+type BufferTotals = { unread: number; unprocessed: number }
 
 export class WebSockets {
-  private readonly o: WebSocketsOptions
+  private readonly options: WebSocketsOptions
   private readonly server: WebSocketServer
   private readonly clients = new Set<WebSocketClient>()
-  private readonly held: BufferTotals = { unread: 0, unheard: 0 }
+  private readonly queued: BufferTotals = { unread: 0, unprocessed: 0 }
   private stopping = false
 
   constructor(options: WebSocketsOptions) {
-    this.o = options
+    this.options = options
     this.server = new WebSocketServer({
       noServer: true,
       clientTracking: false,
@@ -108,18 +108,18 @@ export class WebSockets {
   }
 
   private opened(webSocket: WebSocket, passkey: string | null, share: Share): void {
-    const { counts, now } = this.o
+    const { counts, now } = this.options
     counts.sockets++
-    const client = new WebSocketClient(webSocket, this.o, share, this.held, now())
+    const client = new WebSocketClient(webSocket, this.options, share, this.queued, now())
     if (passkey !== null) {
-      client.shown = new PresentedCredential()
-      client.shown.passkeyIn(passkey, 0, passkey.length)
+      client.credential = new PresentedCredential()
+      client.credential.parsePasskeyText(passkey, 0, passkey.length)
     }
     this.clients.add(client)
     webSocket.once('close', () => {
       this.clients.delete(client)
-      client.ended()
-      this.o.closed(client)
+      client.onClosed()
+      this.options.closed(client)
     })
     // The socket was paused when it was handed over.
     webSocket.resume()
@@ -137,9 +137,9 @@ export class WebSockets {
   async stop(reason: string): Promise<void> {
     this.stopping = true
     for (const client of this.clients) client.close(GOING_AWAY, reason)
-    const until = this.o.now() + CLOSE_MS
-    while (this.clients.size > 0 && this.o.now() < until) await new Promise((done) => setTimeout(done, 10))
-    for (const client of this.clients) client.end()
+    const until = this.options.now() + CLOSE_TIMEOUT_MS
+    while (this.clients.size > 0 && this.options.now() < until) await new Promise((done) => setTimeout(done, 10))
+    for (const client of this.clients) client.terminate()
   }
 }
 
@@ -147,16 +147,16 @@ export class WebSockets {
 const NO_PASSKEY = new PresentedCredential()
 
 class WebSocketClient implements Client {
-  gone = false
-  shown = NO_PASSKEY
-  readonly browsers = new Set<Browser>()
+  isClosed = false
+  credential = NO_PASSKEY
+  readonly peers = new Set<WebPeer>()
   private readonly webSocket: WebSocket
-  private readonly o: WebSocketsOptions
+  private readonly options: WebSocketsOptions
   readonly from: Origin
   private readonly share: Share
-  private readonly all: BufferTotals
+  private readonly totals: BufferTotals
   /** Messages that wait for the client's time slice. */
-  private held: Buffer[] = []
+  private queued: Buffer[] = []
   /** Bytes that the client has not read yet, and the time of its last progress. */
   private unread = 0
   private unreadMs = 0
@@ -166,20 +166,20 @@ class WebSocketClient implements Client {
   /** Total number of bytes sent to the client. */
   private sentBytes = 0
   private paused = false
-  private ending = false
+  private terminating = false
 
   constructor(
     webSocket: WebSocket,
     options: WebSocketsOptions,
     share: Share,
-    all: BufferTotals,
+    totals: BufferTotals,
     nowMs: number,
   ) {
     this.webSocket = webSocket
-    this.o = options
+    this.options = options
     this.from = share.from
     this.share = share
-    this.all = all
+    this.totals = totals
     this.receivedMs = this.pingedMs = nowMs
     webSocket.on('message', (data: RawData) => this.onMessage(data))
     webSocket.on('pong', () => {
@@ -191,15 +191,15 @@ class WebSocketClient implements Client {
   }
 
   private onMessage(data: RawData): void {
-    if (this.ending) return
-    this.receivedMs = this.o.now()
+    if (this.terminating) return
+    this.receivedMs = this.options.now()
     this.messages++
-    this.held.push(data as Buffer)
-    this.all.unheard += sizeOf(data as Buffer)
-    if (this.held.length === 1) this.turn()
-    else if (this.all.unheard > MAX_QUEUED_BYTES) {
-      this.o.counts.closedProtocolError++
-      this.end()
+    this.queued.push(data as Buffer)
+    this.totals.unprocessed += sizeOf(data as Buffer)
+    if (this.queued.length === 1) this.turn()
+    else if (this.totals.unprocessed > MAX_QUEUED_BYTES) {
+      this.options.counts.closedProtocolError++
+      this.terminate()
     }
   }
 
@@ -208,65 +208,65 @@ class WebSocketClient implements Client {
    * clients send text that way.
    */
   turn(): void {
-    const { held, share, o } = this
+    const { queued, share, options } = this
     let processed = 0
-    while (processed < held.length && !this.gone && share.room()) {
-      const data = held[processed++]!
-      this.all.unheard -= sizeOf(data)
+    while (processed < queued.length && !this.isClosed && share.room()) {
+      const data = queued[processed++]!
+      this.totals.unprocessed -= sizeOf(data)
       const text = data.toString('utf8')
       const before = this.sentBytes
-      o.message(this, text, o.now())
+      options.message(this, text, options.now())
       share.use(text.length, this.sentBytes - before)
     }
-    this.held = held.slice(processed)
-    if (this.held.length > 0) share.later(this)
+    this.queued = queued.slice(processed)
+    if (this.queued.length > 0) share.later(this)
     this.updateFlow()
   }
 
   /** Pauses or resumes reading, depending on whether the client has used up its share. */
   private updateFlow(): void {
-    const pause = this.messages >= MAX_MESSAGES_PER_SWEEP || this.held.length > 0
+    const pause = this.messages >= MAX_MESSAGES_PER_SWEEP || this.queued.length > 0
     if (pause === this.paused) return
     this.paused = pause
     if (pause) {
-      this.o.counts.paused++
+      this.options.counts.paused++
       this.webSocket.pause()
     } else this.webSocket.resume()
   }
 
   send(text: string): boolean {
-    if (this.gone || this.ending || this.unread > MAX_UNREAD_BYTES) return false
-    if (this.unread > 0 && this.all.unread > MAX_TOTAL_UNREAD_BYTES) {
+    if (this.isClosed || this.terminating || this.unread > MAX_UNREAD_BYTES) return false
+    if (this.unread > 0 && this.totals.unread > MAX_TOTAL_UNREAD_BYTES) {
       this.closeUnread()
       return false
     }
     const bytes = text.length
-    if (this.unread === 0) this.unreadMs = this.o.now()
+    if (this.unread === 0) this.unreadMs = this.options.now()
     this.unread += bytes
-    this.all.unread += bytes
+    this.totals.unread += bytes
     this.sentBytes += bytes
     this.webSocket.send(text, () => {
-      if (this.gone) return
+      if (this.isClosed) return
       this.unread -= bytes
-      this.all.unread -= bytes
-      this.unreadMs = this.o.now()
+      this.totals.unread -= bytes
+      this.unreadMs = this.options.now()
     })
     return true
   }
 
   sweep(nowMs: number): void {
-    if (this.ending) return
+    if (this.terminating) return
     this.messages = 0
     this.updateFlow()
-    const { counts } = this.o
-    if (this.unread > 0 && nowMs - this.unreadMs > UNREAD_MS) this.closeUnread()
-    else if (this.browsers.size === 0 && nowMs - this.receivedMs > IDLE_MS) {
+    const { counts } = this.options
+    if (this.unread > 0 && nowMs - this.unreadMs > UNREAD_TIMEOUT_MS) this.closeUnread()
+    else if (this.peers.size === 0 && nowMs - this.receivedMs > IDLE_TIMEOUT_MS) {
       counts.closedSilent++
-      this.end()
-    } else if (nowMs - this.pingedMs > PING_MS) {
+      this.terminate()
+    } else if (nowMs - this.pingedMs > PING_INTERVAL_MS) {
       if (this.receivedMs < this.pingedMs) {
         counts.closedSilent++
-        this.end()
+        this.terminate()
         return
       }
       this.pingedMs = nowMs
@@ -275,25 +275,25 @@ class WebSocketClient implements Client {
   }
 
   private closeUnread(): void {
-    this.o.counts.closedUnread++
-    this.end()
+    this.options.counts.closedUnread++
+    this.terminate()
   }
 
   /** Releases the client's buffers after its socket has closed. */
-  ended(): void {
-    this.gone = true
-    this.all.unread -= this.unread
+  onClosed(): void {
+    this.isClosed = true
+    this.totals.unread -= this.unread
     this.unread = 0
-    for (const data of this.held) this.all.unheard -= sizeOf(data)
-    this.held = []
+    for (const data of this.queued) this.totals.unprocessed -= sizeOf(data)
+    this.queued = []
   }
 
   close(code: number, reason: string): void {
     this.webSocket.close(code, reason)
   }
 
-  end(): void {
-    this.ending = true
+  terminate(): void {
+    this.terminating = true
     this.webSocket.terminate()
   }
 }

@@ -2,7 +2,7 @@
 // an agent needs a passkey or a client key of this cluster. Agents without credentials are relayed only if
 // `--relay-agents` allows it.
 
-import { Gate } from '../../auth/authenticator.ts'
+import { Authenticator } from '../../auth/authenticator.ts'
 import { AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
 import { NO_CREDENTIAL, PresentedCredential } from '../../auth/presented-credential.ts'
 import { recordOf } from '../../../swarm/credentials/credentials.ts'
@@ -13,15 +13,15 @@ export type RelayedAgents = 'nobody' | 'passkey' | 'anyone'
 
 const SIGNED = /(^|&)mac=/
 
-export class AgentGate {
-  private readonly gate: Gate
+export class AgentAdmission {
+  private readonly authenticator: Authenticator
   private readonly policy: RelayedAgents
   private readonly store: Store
   /** Number of the most recently checked passkey or key, or 0 for none. */
   private number = 0
 
   constructor(store: Store, policy: RelayedAgents) {
-    this.gate = new Gate(store)
+    this.authenticator = new Authenticator(store)
     this.policy = policy
     this.store = store
   }
@@ -29,22 +29,22 @@ export class AgentGate {
   /**
    * Returns a function that is true as long as the most recently admitted credential has not been revoked.
    */
-  standing(): () => boolean {
+  captureValidityCheck(): () => boolean {
     const { number, store } = this
     return () => number === 0 || recordOf(store, number) >= 0
   }
 
   /** Authenticates an agent. Returns the rejection message for its user, or '' if it is admitted. */
-  refusal({ path, query, passkey }: Handshake): string {
+  rejectionReason({ path, query, passkey }: Handshake): string {
     if (this.policy === 'nobody') return 'agent relaying is disabled on this tracker (--relay-agents)'
-    const { gate } = this
+    const { authenticator } = this
     const credential = new PresentedCredential()
-    if (passkey !== null) credential.passkeyIn(passkey, 0, passkey.length)
-    else if (SIGNED.test(query)) credential.signedQuery(path, query, 0, query.length)
+    if (passkey !== null) credential.parsePasskeyText(passkey, 0, passkey.length)
+    else if (SIGNED.test(query)) credential.parseSignedQuery(path, query, 0, query.length)
     if (credential.kind === NO_CREDENTIAL && this.policy === 'passkey')
       return 'this tracker relays only agents with a passkey: set --relay to a personal announce URL'
     this.number = credential.kind === NO_CREDENTIAL ? 0 : credential.number
-    gate.refresh()
-    return AUTH_FAILURE_MESSAGES[gate.judge(credential, new Int32Array(0), 0, 0)]!
+    authenticator.refresh()
+    return AUTH_FAILURE_MESSAGES[authenticator.authenticate(credential, new Int32Array(0), 0, 0)]!
   }
 }

@@ -23,16 +23,16 @@ const INTERNAL_ERROR = 1011
 
 /** A web UI client, on this or another replica. */
 export type Caller = {
-  hear(bytes: Uint8Array): void
+  deliver(bytes: Uint8Array): void
   /** Ends the call with a WebSocket close code and reason. */
-  ended(code: number, reason: string): void
+  close(code: number, reason: string): void
 }
 
 /** An agent, as seen by one caller. */
 export type Callee = {
-  hear(bytes: Uint8Array): void
+  deliver(bytes: Uint8Array): void
   /** Signals that the caller has disconnected. */
-  ended(): void
+  close(): void
 }
 
 /**
@@ -42,10 +42,10 @@ export type Callee = {
  */
 export const parseCallTarget = (
   message: Uint8Array,
-): { readonly who: string; readonly first: Uint8Array } | null => {
+): { readonly identifier: string; readonly first: Uint8Array } | null => {
   const bytes = message[0] === TARGET.key ? 33 : message[0] === TARGET.nameplate ? 1 + NAMEPLATE_LENGTH : 0
   if (bytes === 0 || message.length <= bytes) return null
-  return { who: String.fromCharCode(...message.subarray(0, bytes)), first: message.subarray(bytes) }
+  return { identifier: String.fromCharCode(...message.subarray(0, bytes)), first: message.subarray(bytes) }
 }
 
 export class ConnectedAgents {
@@ -59,60 +59,60 @@ export class ConnectedAgents {
    * Registers an agent that has proven ownership of `key`. `send` writes to its connection. An earlier
    * connection with the same key is presumably dead, and its `replaced` callback is called.
    */
-  hold(key: Uint8Array, send: (frame: Uint8Array) => void, replaced: () => void): ConnectedAgent {
-    const who = String.fromCharCode(TARGET.key, ...key)
-    const agent = new ConnectedAgent(who, send, replaced)
-    this.agents.get(who)?.replaced()
-    this.agents.set(who, agent)
+  register(key: Uint8Array, send: (frame: Uint8Array) => void, onReplaced: () => void): ConnectedAgent {
+    const identifier = String.fromCharCode(TARGET.key, ...key)
+    const agent = new ConnectedAgent(identifier, send, onReplaced)
+    this.agents.get(identifier)?.onReplaced()
+    this.agents.set(identifier, agent)
     return agent
   }
 
-  leave(agent: ConnectedAgent): void {
-    if (this.agents.get(agent.who) === agent) this.agents.delete(agent.who)
-    agent.gone()
+  unregister(agent: ConnectedAgent): void {
+    if (this.agents.get(agent.identifier) === agent) this.agents.delete(agent.identifier)
+    agent.disconnect()
   }
 
   /** Starts a call. Returns null if the agent is not connected to this replica. */
-  call(who: string, first: Uint8Array, caller: Caller): Callee | null {
-    const agent = this.agents.get(who) ?? this.findByPairingCode(who)
-    return agent?.call(Uint8Array.of(who.charCodeAt(0), ...first), caller) ?? null
+  call(identifier: string, first: Uint8Array, caller: Caller): Callee | null {
+    const agent = this.agents.get(identifier) ?? this.findByPairingCode(identifier)
+    return agent?.call(Uint8Array.of(identifier.charCodeAt(0), ...first), caller) ?? null
   }
 
-  private findByPairingCode(who: string): ConnectedAgent | undefined {
-    if (who.charCodeAt(0) !== TARGET.nameplate) return undefined
-    for (const agent of this.agents.values()) if (agent.plate === who) return agent
+  private findByPairingCode(identifier: string): ConnectedAgent | undefined {
+    if (identifier.charCodeAt(0) !== TARGET.nameplate) return undefined
+    for (const agent of this.agents.values()) if (agent.pairingCode === identifier) return agent
     return undefined
   }
 }
 
 export class ConnectedAgent {
-  readonly who: string
+  readonly identifier: string
   /** The agent's pairing code, as a call identifier. '' if it is not in pairing mode. */
-  plate = ''
-  readonly replaced: () => void
+  pairingCode = ''
+  readonly onReplaced: () => void
   private readonly send: (frame: Uint8Array) => void
   private readonly calls = new Map<number, Caller>()
   private last = 0
 
-  constructor(who: string, send: (frame: Uint8Array) => void, replaced: () => void) {
-    this.who = who
+  constructor(identifier: string, send: (frame: Uint8Array) => void, onReplaced: () => void) {
+    this.identifier = identifier
     this.send = send
-    this.replaced = replaced
+    this.onReplaced = onReplaced
   }
 
   call(first: Uint8Array, caller: Caller): Callee {
     const channel = ++this.last
     if (this.calls.size >= MAX_CALLS_PER_AGENT) {
-      caller.ended(CLOSE.busy, `this agent has reached its limit of ${MAX_CALLS_PER_AGENT} web UI connections`)
-      return { hear() {}, ended() {} }
+      caller.close(CLOSE.busy, `this agent has reached its limit of ${MAX_CALLS_PER_AGENT} web UI connections`)
+      return { deliver() {}, close() {} }
     }
     this.calls.set(channel, caller)
     this.send(encodeFrame(FRAME.open, channel, first))
     return {
-      hear: (bytes) => {
+      deliver: (bytes) => {
         if (this.calls.has(channel)) this.send(encodeFrame(FRAME.data, channel, bytes))
       },
-      ended: () => {
+      close: () => {
         if (this.calls.delete(channel))
           this.send(encodeFrame(FRAME.end, channel, encodeEnd(SERVICE_RESTART, '')))
       },
@@ -120,30 +120,30 @@ export class ConnectedAgent {
   }
 
   /** Handles a frame from the agent. Returns false if the frame is invalid. */
-  heard({ kind, channel, body }: Frame): boolean {
+  handleFrame({ kind, channel, body }: Frame): boolean {
     const caller = this.calls.get(channel)
     switch (kind) {
       case FRAME.data:
         // The caller may have disconnected while the frame was in flight.
-        caller?.hear(body)
+        caller?.deliver(body)
         return true
       case FRAME.end: {
         this.calls.delete(channel)
         const { code, reason } = decodeEnd(body)
-        caller?.ended(code >= 4000 && code < 5000 ? code : INTERNAL_ERROR, reason)
+        caller?.close(code >= 4000 && code < 5000 ? code : INTERNAL_ERROR, reason)
         return true
       }
       case FRAME.nameplate:
-        this.plate = body.length === NAMEPLATE_LENGTH ? String.fromCharCode(TARGET.nameplate, ...body) : ''
+        this.pairingCode = body.length === NAMEPLATE_LENGTH ? String.fromCharCode(TARGET.nameplate, ...body) : ''
         return body.length === NAMEPLATE_LENGTH || body.length === 0
       default:
         return false
     }
   }
 
-  gone(): void {
+  disconnect(): void {
     for (const caller of this.calls.values())
-      caller.ended(SERVICE_RESTART, 'the agent disconnected from the relay')
+      caller.close(SERVICE_RESTART, 'the agent disconnected from the relay')
     this.calls.clear()
   }
 }

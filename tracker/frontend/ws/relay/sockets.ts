@@ -43,9 +43,9 @@ export type AgentSocketsOptions = {
   readonly counts: WebCounts
   readonly now: () => number
   /** Returns the reason for rejecting an agent, or '' if it is admitted. */
-  readonly refusal: (request: Handshake) => string
+  readonly rejectionReason: (request: Handshake) => string
   /** Returns a function that is true as long as the most recently admitted credential is valid. */
-  readonly standing: () => () => boolean
+  readonly captureValidityCheck: () => () => boolean
   /** Sends a message to another replica. */
   readonly relay: (to: number, body: Uint8Array) => void
 }
@@ -53,14 +53,14 @@ export type AgentSocketsOptions = {
 type RelayClient = {
   readonly webSocket: WebSocket
   readonly sinceMs: number
-  answered: boolean
-  stands: () => boolean
+  pongReceived: boolean
+  isCredentialValid: () => boolean
   /** True once the agent has identified itself or the web UI client has named an agent. */
-  known: boolean
+  identified: boolean
 }
 
 export class AgentSockets {
-  private readonly o: AgentSocketsOptions
+  private readonly options: AgentSocketsOptions
   private readonly server = new WebSocketServer({
     noServer: true,
     clientTracking: false,
@@ -69,20 +69,20 @@ export class AgentSockets {
     maxPayload: MAX_RELAYED_BYTES,
     handleProtocols: (protocols) => (protocols.has(AGENT_PROTOCOL) ? AGENT_PROTOCOL : WEB_UI_PROTOCOL),
   })
-  private readonly lines = new ConnectedAgents()
+  private readonly agents = new ConnectedAgents()
   readonly calls: AgentCalls
   private readonly clients = new Set<RelayClient>()
-  private pages = 0
-  private beatMs = 0
+  private webUiClients = 0
+  private lastHeartbeatMs = 0
 
   constructor(options: AgentSocketsOptions) {
-    this.o = options
-    this.calls = new AgentCalls(this.lines, options.relay)
+    this.options = options
+    this.calls = new AgentCalls(this.agents, options.relay)
     this.server.on('wsClientError', (_error, socket) => socket.destroy())
   }
 
-  get agentsNow(): number {
-    return this.lines.size
+  get agentCount(): number {
+    return this.agents.size
   }
 
   /** Number of sockets, including those that have not identified themselves yet. */
@@ -90,39 +90,39 @@ export class AgentSockets {
     return this.clients.size
   }
 
-  get pagesNow(): number {
-    return this.pages
+  get webUiCount(): number {
+    return this.webUiClients
   }
 
   take(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void {
     const headers = Object.fromEntries(handshake.fields)
     const request = { method: handshake.method, url: handshake.path, headers } as unknown as IncomingMessage
     this.server.handleUpgrade(request, socket, rest, (webSocket) => {
-      const client = { webSocket, sinceMs: this.o.now(), answered: true, known: false, stands: () => true }
+      const client = { webSocket, sinceMs: this.options.now(), pongReceived: true, identified: false, isCredentialValid: () => true }
       this.clients.add(client)
       webSocket.on('error', () => webSocket.terminate())
       webSocket.on('pong', () => {
-        client.answered = true
+        client.pongReceived = true
       })
       webSocket.once('close', () => this.clients.delete(client))
-      if (webSocket.protocol === AGENT_PROTOCOL) this.agent(client, handshake, share)
-      else this.page(client, headers, share)
+      if (webSocket.protocol === AGENT_PROTOCOL) this.acceptAgent(client, handshake, share)
+      else this.acceptWebUi(client, headers, share)
       // The socket was paused when it was handed over.
       webSocket.resume()
     })
   }
 
-  private agent(client: RelayClient, handshake: Handshake, share: Share): void {
-    const { counts } = this.o
+  private acceptAgent(client: RelayClient, handshake: Handshake, share: Share): void {
+    const { counts } = this.options
     const { webSocket } = client
-    const refusal = this.o.refusal(handshake)
-    if (refusal !== '' || this.lines.size >= MAX_AGENTS) {
+    const rejection = this.options.rejectionReason(handshake)
+    if (rejection !== '' || this.agents.size >= MAX_AGENTS) {
       counts.agentsRefused++
-      if (refusal === '') webSocket.close(CLOSE.busy, `this replica has reached its limit of ${MAX_AGENTS} relayed agents`)
-      else close(webSocket, CLOSE.unauthorized, refusal)
+      if (rejection === '') webSocket.close(CLOSE.busy, `this replica has reached its limit of ${MAX_AGENTS} relayed agents`)
+      else close(webSocket, CLOSE.unauthorized, rejection)
       return
     }
-    client.stands = this.o.standing()
+    client.isCredentialValid = this.options.captureValidityCheck()
     const send = (frame: Uint8Array): void => this.send(webSocket, frame, AGENT_UNREAD_BYTES)
     let proof: { readonly key: Uint8Array; readonly finish: (answer: Uint8Array) => object | null } | null =
       null
@@ -130,58 +130,58 @@ export class AgentSockets {
     this.listen(webSocket, share, (bytes) => {
       const frame = connected === null ? null : decodeFrame(bytes)
       if (connected !== null) {
-        if (frame === null || !connected.heard(frame))
+        if (frame === null || !connected.handleFrame(frame))
           webSocket.close(CLOSE.malformed, 'invalid relay frame')
       } else if (proof === null) {
-        const called = bytes.length === KEY_BYTES ? challengeKey(bytes) : null
-        if (called === null) return webSocket.close(CLOSE.malformed, 'invalid public key')
-        proof = { key: bytes, finish: called.finish }
-        send(called.message)
+        const target = bytes.length === KEY_BYTES ? challengeKey(bytes) : null
+        if (target === null) return webSocket.close(CLOSE.malformed, 'invalid public key')
+        proof = { key: bytes, finish: target.finish }
+        send(target.message)
       } else if (proof.finish(bytes) === null) webSocket.close(CLOSE.malformed, 'proof of key ownership failed')
       else {
         counts.agents++
-        client.known = true
-        connected = this.lines.hold(proof.key, send, () => webSocket.terminate())
+        client.identified = true
+        connected = this.agents.register(proof.key, send, () => webSocket.terminate())
         send(encodeFrame(FRAME.heartbeat, 0, EMPTY))
       }
     })
     webSocket.once('close', () => {
-      if (connected !== null) this.lines.leave(connected)
+      if (connected !== null) this.agents.unregister(connected)
     })
   }
 
-  private page(client: RelayClient, headers: Record<string, string>, share: Share): void {
+  private acceptWebUi(client: RelayClient, headers: Record<string, string>, share: Share): void {
     const { webSocket } = client
-    const { counts, now } = this.o
+    const { counts, now } = this.options
     const { origin, host } = headers
     if (origin !== undefined && URL.parse(origin)?.host !== host) {
       webSocket.close(CLOSE.unauthorized, 'cross-origin connections are not allowed')
       return
     }
-    if (this.pages >= MAX_UI_CLIENTS) {
+    if (this.webUiClients >= MAX_UI_CLIENTS) {
       webSocket.close(CLOSE.busy, `this replica has reached its limit of ${MAX_UI_CLIENTS} web UI connections`)
       return
     }
-    this.pages++
+    this.webUiClients++
     const caller = {
-      hear: (bytes: Uint8Array) => this.send(webSocket, bytes, UI_UNREAD_BYTES),
-      ended: (code: number, reason: string) => {
+      deliver: (bytes: Uint8Array) => this.send(webSocket, bytes, UI_UNREAD_BYTES),
+      close: (code: number, reason: string) => {
         if (code === RELAY_CLOSE.agentNotFound) counts.agentCallsLost++
         close(webSocket, code, reason)
       },
     }
     let callee: Callee | null = null
     this.listen(webSocket, share, (bytes) => {
-      if (callee !== null) return callee.hear(bytes)
-      const called = parseCallTarget(bytes)
-      if (called === null) return webSocket.close(CLOSE.malformed, 'the first message must identify an agent')
-      client.known = true
+      if (callee !== null) return callee.deliver(bytes)
+      const target = parseCallTarget(bytes)
+      if (target === null) return webSocket.close(CLOSE.malformed, 'the first message must identify an agent')
+      client.identified = true
       counts.agentCalls++
-      callee = this.lines.call(called.who, called.first, caller) ?? this.calls.call(bytes, caller, now())
+      callee = this.agents.call(target.identifier, target.first, caller) ?? this.calls.call(bytes, caller, now())
     })
     webSocket.once('close', () => {
-      this.pages--
-      callee?.ended()
+      this.webUiClients--
+      callee?.close()
     })
   }
 
@@ -194,7 +194,7 @@ export class AgentSockets {
       if (webSocket.readyState !== webSocket.OPEN) return
       if (!isBinary) return webSocket.close(CLOSE.malformed, 'messages must be binary')
       const bytes = Uint8Array.from(data as Buffer)
-      this.o.counts.agentBytes += bytes.length
+      this.options.counts.agentBytes += bytes.length
       onMessage(bytes)
       share.use(bytes.length, bytes.length)
       if (share.room()) return
@@ -205,7 +205,7 @@ export class AgentSockets {
 
   private send(webSocket: WebSocket, bytes: Uint8Array, maxUnreadBytes: number): void {
     if (webSocket.bufferedAmount > maxUnreadBytes) {
-      this.o.counts.closedUnread++
+      this.options.counts.closedUnread++
       webSocket.terminate()
     } else webSocket.send(bytes)
   }
@@ -213,19 +213,19 @@ export class AgentSockets {
   /** Sends heartbeats and enforces timeouts. Call several times per second. */
   sweep(nowMs: number): void {
     this.calls.sweep(nowMs)
-    if (nowMs - this.beatMs < RELAY_HEARTBEAT_MS) return
-    this.beatMs = nowMs
+    if (nowMs - this.lastHeartbeatMs < RELAY_HEARTBEAT_MS) return
+    this.lastHeartbeatMs = nowMs
     for (const client of this.clients) {
-      const { webSocket, known, answered, sinceMs } = client
-      if (!answered || (!known && nowMs - sinceMs > IDENTIFY_TIMEOUT_MS)) {
-        this.o.counts.closedSilent++
+      const { webSocket, identified, pongReceived, sinceMs } = client
+      if (!pongReceived || (!identified && nowMs - sinceMs > IDENTIFY_TIMEOUT_MS)) {
+        this.options.counts.closedSilent++
         webSocket.terminate()
         continue
       }
-      if (!client.stands()) close(webSocket, CLOSE.unauthorized, "the agent's passkey or client key was revoked")
-      client.answered = false
+      if (!client.isCredentialValid()) close(webSocket, CLOSE.unauthorized, "the agent's passkey or client key was revoked")
+      client.pongReceived = false
       webSocket.ping()
-      if (known && webSocket.protocol === AGENT_PROTOCOL)
+      if (identified && webSocket.protocol === AGENT_PROTOCOL)
         this.send(webSocket, encodeFrame(FRAME.heartbeat, 0, EMPTY), AGENT_UNREAD_BYTES)
     }
   }
