@@ -19,7 +19,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     kube: ['The operator, chart and image on a real Kubernetes cluster', 'e2e/kube/main.ts'],
     'kube-api': ['The chart, CRDs and operator against a real API server', 'e2e/kube-api/main.ts'],
     lan: ['Multicast discovery and failover', 'e2e/lan/main.ts'],
-    pwa: ['The web UI in Chromium', 'pwa/e2e/run.ts'],
+    pwa: ['The web UI in Chromium', 'pwa/e2e/main.ts'],
     services: [
       'The tracker API from Node.js, Python and a browser',
       '--disable-warning=ExperimentalWarning e2e/services/main.ts',
@@ -44,7 +44,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     k6: ['CPU time per announce in k6 and the bridge', 'load/bench/k6/main.ts'],
     log: ['Synced appends per second to the Raft log', 'load/bench/log.ts'],
     passkeys: ['Passkey verification time', 'load/bench/passkeys.ts'],
-    pwa: ['The web UI with 5,000 torrents', 'pwa/e2e/bench.ts'],
+    pwa: ['The web UI with 5,000 torrents', 'pwa/e2e/bench/main.ts'],
     raft: ['Throughput and memory of the Raft core', 'load/bench/raft.ts'],
     responses: ['CPU time per UDP response, without I/O', 'load/bench/responses.ts'],
     rivals: ['UDP throughput, compared with other trackers', 'load/bench/rivals/main.ts'],
@@ -55,7 +55,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     docs: ['The option reference pages', 'tracker/config/manual.ts', 'agent/entry/manual.ts'],
     manifests: ['The CRDs, manifests/ and the generated files of the chart', 'tools/chart/generate.ts'],
     proto: ['The protobuf code', 'wire/proto/generate.ts'],
-    screenshots: ['Screenshots of every screen of the web UI', 'pwa/e2e/screens.ts'],
+    screenshots: ['Screenshots of every screen of the web UI', 'pwa/e2e/screenshots.ts'],
   },
 }
 

@@ -3,7 +3,7 @@
 
 import { createServer, request, type Server } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
-import { WebUiFiles } from '../files.ts'
+import { WebUiFiles } from '../../files.ts'
 
 export class UiProxy {
   private files = new WebUiFiles()

@@ -3,33 +3,32 @@
 
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import type { Page } from 'playwright-core'
-import { type Agent, DESKTOP, PHONE, type World } from './world.ts'
+import { expect, type Page } from '@playwright/test'
+import { DESKTOP, type Device, PHONE, type Testbed } from './testbed.ts'
 
 /** Maximum cumulative layout shift of a screen. 0.1 is the Web Vitals threshold for "good". */
 const MAX_LAYOUT_SHIFT = 0.1
 const TAGS = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice']
 
 /**
- * Checks all screens and returns a summary. `screens` prepares the browser page and returns the routes.
+ * Checks all screens of the web UI at `url`. `screens` prepares the browser page and returns the routes.
  * `isLive` skips the layout shift check, for screens with live data.
  */
 export async function checkAccessibility(
-  world: World,
-  agent: Pick<Agent, 'address'>,
+  testbed: Testbed,
+  url: string,
   screens: (page: Page) => Promise<readonly string[]>,
   isLive = false,
-): Promise<string> {
+): Promise<void> {
   const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
   const violations: string[] = []
-  let checked = 0
-  for (const kind of [PHONE, DESKTOP])
+  for (const device of [PHONE, DESKTOP])
     for (const colorScheme of ['light', 'dark'] as const) {
       const reducedMotion = colorScheme === 'dark' ? 'reduce' : 'no-preference'
-      const page = await world.page(agent, kind, { colorScheme, reducedMotion, bypassCSP: true })
+      const page = await testbed.open(url, device, { colorScheme, reducedMotion, bypassCSP: true })
       for (const screen of await screens(page)) {
         await open(page, screen)
-        await settled(page)
+        await waitForScreen(page)
         await page.evaluate(axe)
         const found = await page.evaluate<{ violations: { id: string; nodes: { html: string }[] }[] }>(
           `axe.run({ runOnly: ${JSON.stringify(TAGS)} })`,
@@ -41,13 +40,11 @@ export async function checkAccessibility(
           await assertNoMotion(page)
           // Check shifts only in this pass, because the zoom check of the other pass moves everything.
           if (!isLive) await assertNoLayoutShift(page, screen)
-        } else await assertFitsZoomed(page, kind)
-        checked++
+        } else await assertFitsZoomed(page, device)
       }
       await page.context().close()
     }
-  if (violations.length > 0) throw new Error(violations.join('\n'))
-  return `${checked} screens, no violation`
+  expect(violations).toEqual([])
 }
 
 /** Navigates to a screen and restarts the layout shift measurement. */
@@ -60,7 +57,7 @@ const open = (page: Page, screen: string): Promise<void> =>
   }`)
 
 /** Waits until the screen has loaded, including its lazy parts. */
-export async function settled(page: Page): Promise<void> {
+export async function waitForScreen(page: Page): Promise<void> {
   await page.getByRole('heading', { level: 1 }).waitFor({ state: 'attached' })
   await page.locator('[aria-busy=true]').first().waitFor({ state: 'detached' })
 }
@@ -71,32 +68,29 @@ async function assertNoMotion(page: Page): Promise<void> {
     `[...document.querySelectorAll('*')].map((each) => getComputedStyle(each))
       .filter((style) => style.transitionDuration !== '0s' || style.animationName !== 'none').length`,
   )
-  if (moving > 0) throw new Error(`${moving} elements move, though less motion is wanted`)
+  expect(moving, 'elements that animate despite reduced motion').toBe(0)
 }
 
 /**
  * Asserts that the layout fits at 200 % (WCAG 1.4.4), by enlarging the text on phones and zooming on
  * desktops.
  */
-async function assertFitsZoomed(
-  page: Page,
-  { viewport, ...kind }: typeof PHONE | typeof DESKTOP,
-): Promise<void> {
+async function assertFitsZoomed(page: Page, { viewport, ...device }: Device): Promise<void> {
   const size = (text: string) => page.evaluate(`document.documentElement.style.fontSize = '${text}'`)
-  if ('isMobile' in kind) await size('200%')
+  if ('isMobile' in device) await size('200%')
   else await page.setViewportSize({ width: viewport.width / 2, height: viewport.height / 2 })
   await assertNoOverflow(page)
-  if ('isMobile' in kind) await size('')
+  if ('isMobile' in device) await size('')
   else await page.setViewportSize(viewport)
 }
 
 /** Asserts that the layout did not shift while the screen loaded. */
 async function assertNoLayoutShift(page: Page, screen: string): Promise<void> {
   const shifted = await page.evaluate<number>('shifts.reduce((sum, value) => sum + value, 0)')
-  if (shifted > MAX_LAYOUT_SHIFT) throw new Error(`${screen} shifted by ${shifted.toFixed(3)}`)
+  expect(shifted, `layout shift of ${screen}`).toBeLessThanOrEqual(MAX_LAYOUT_SHIFT)
 }
 
 export async function assertNoOverflow(page: Page): Promise<void> {
-  const wide = await page.evaluate<number>('document.documentElement.scrollWidth - innerWidth')
-  if (wide > 0) throw new Error(`the page is ${wide} pixels too wide`)
+  const overflow = await page.evaluate<number>('document.documentElement.scrollWidth - innerWidth')
+  expect(overflow, 'horizontal overflow in pixels').toBeLessThanOrEqual(0)
 }

@@ -4,14 +4,14 @@
 
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { type CDPSession, chromium, type Page } from '@playwright/test'
+import { median } from '@skep/load/stats/statistics.ts'
 import type { FromAgent, Patch, TorrentRow } from '@skep/wire/agent/control.ts'
 import { CONTROL_PATH, PROTOCOL } from '@skep/wire/agent/control-socket.ts'
-import { type CDPSession, chromium, type Page } from 'playwright-core'
 import { type WebSocket, WebSocketServer } from 'ws'
-import { chromium as installed } from '../../e2e/services/install.ts'
-import { WebUiFiles } from '../files.ts'
-import { median, type Span, tasksOf } from './trace.ts'
-import { PHONE } from './world.ts'
+import { WebUiFiles } from '../../files.ts'
+import { launchOptions, PHONE } from '../support/testbed.ts'
+import { type Span, tasksOf } from './trace.ts'
 
 const TORRENTS = 5000
 const CHANGED = 50
@@ -68,7 +68,7 @@ class Feed {
   private number = 0
   private socket: WebSocket | null = null
 
-  hear(socket: WebSocket, text: string): void {
+  receive(socket: WebSocket, text: string): void {
     const { id, command } = JSON.parse(text) as { id: number; command: string }
     if (command === 'subscribe') {
       this.socket = socket
@@ -136,28 +136,30 @@ async function heapMegabytes(session: CDPSession): Promise<number> {
 const files = new WebUiFiles()
 const feed = new Feed()
 const server = createServer(({ url }, response) => {
-  const answer = files.answer(url!.split('?')[0]!, { encoding: 'gzip', etag: '' })
-  response.writeHead(answer?.code ?? 404, answer?.headers).end(answer?.body)
+  const file = files.answer(url!.split('?')[0]!, { encoding: 'gzip', etag: '' })
+  response.writeHead(file?.code ?? 404, file?.headers).end(file?.body)
 })
 const sockets = new WebSocketServer({ server, path: CONTROL_PATH, handleProtocols: () => PROTOCOL })
 sockets.on('connection', (socket) => {
-  socket.on('message', (data) => feed.hear(socket, String(data)))
+  socket.on('message', (data) => feed.receive(socket, String(data)))
   socket.send(JSON.stringify({ kind: 'welcome', agent }))
 })
 await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
-const browser = await chromium.launch({ executablePath: installed(), args: ['--disable-gpu'] })
+const browser = await chromium.launch(launchOptions())
 try {
   const page = await (await browser.newContext({ ...PHONE, serviceWorkers: 'block' })).newPage()
   const session = await page.context().newCDPSession(page)
   await page.goto(`http://127.0.0.1:${(server.address() as AddressInfo).port}/#token=bench`)
   await page.getByRole('listitem').first().waitFor()
   const timer = setInterval(() => feed.patch(), PATCH_MS)
-  console.log(`${TORRENTS} torrents, ${(CHANGED * 1000) / PATCH_MS} changes a second; milliseconds`)
-  console.log('order      script + layout a frame, median   longest tasks: p99, most')
+  console.log(
+    `${TORRENTS} torrents, ${(CHANGED * 1000) / PATCH_MS} changes per second; times in milliseconds`,
+  )
+  console.log('order      median frame    p99 task    max task')
   for (const order of ['added', 'rate', 'name']) {
     await page.getByRole('combobox').selectOption(order)
     const tasks = await traced(page, session)
-    const frames = tasks.map(({ working }) => working).filter((ms) => ms > 0.2)
+    const frames = tasks.map(({ workMs }) => workMs).filter((ms) => ms > 0.2)
     const lengths = tasks.map(({ ms }) => ms).sort((a, b) => a - b)
     const shown = [median(frames), lengths[Math.floor(lengths.length * 0.99)]!, lengths.at(-1)!]
     console.log(`${order.padEnd(11)}${shown.map((ms) => ms.toFixed(1).padStart(12)).join('')}`)
@@ -167,12 +169,12 @@ try {
   const before = await heapMegabytes(session)
   const from = performance.now()
   await feed.replay(PATCHES_PER_HOUR)
-  feed.patch('All was replayed')
-  await page.getByText('All was replayed').waitFor({ timeout: 300_000 })
+  feed.patch('Replay finished')
+  await page.getByText('Replay finished').waitFor({ timeout: 300_000 })
   const after = await heapMegabytes(session)
   const seconds = ((performance.now() - from) / 1000).toFixed(0)
   console.log(
-    `heap: ${before.toFixed(1)} MB, after an hour's patches in ${seconds} s: ${after.toFixed(1)} MB`,
+    `heap: ${before.toFixed(1)} MB, after replaying one hour of patches in ${seconds} s: ${after.toFixed(1)} MB`,
   )
 } finally {
   await browser.close()

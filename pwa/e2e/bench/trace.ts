@@ -1,7 +1,7 @@
 // Parses a Chromium trace into the renderer's main-thread tasks, with their script and layout time.
 
-/** One main-thread task, in milliseconds. `working` is the part spent in script, style and layout. */
-export type Span = { readonly ms: number; readonly working: number }
+/** One main-thread task, in milliseconds. `workMs` is the part spent in script, style and layout. */
+export type Span = { readonly ms: number; readonly workMs: number }
 
 /** An event in Trace Event Format. Complete events (`X`) have a start and duration in microseconds. */
 type Event = {
@@ -24,7 +24,7 @@ export function tasksOf(trace: readonly object[]): Span[] {
   const all = mains.map(({ pid, tid }) =>
     spans(events.filter((each) => each.pid === pid && each.tid === tid && each.ph === 'X')),
   )
-  const sum = (tasks: readonly Span[]): number => tasks.reduce((total, { working }) => total + working, 0)
+  const sum = (tasks: readonly Span[]): number => tasks.reduce((total, { workMs }) => total + workMs, 0)
   return all.sort((a, b) => sum(b) - sum(a))[0] ?? []
 }
 
@@ -32,20 +32,17 @@ function spans(events: readonly Event[]): Span[] {
   const sorted = events
     .filter(({ name }) => TASK.test(name) || WORK.has(name))
     .sort((a, b) => a.ts - b.ts || b.dur! - a.dur!)
-  const found: { ms: number; working: number }[] = []
+  const found: { ms: number; workMs: number }[] = []
   let [taskEnd, workEnd] = [0, 0]
   for (const { name, ts, dur = 0 } of sorted)
     if (TASK.test(name)) {
       if (ts < taskEnd) continue
       taskEnd = ts + dur
-      found.push({ ms: dur / 1000, working: 0 })
+      found.push({ ms: dur / 1000, workMs: 0 })
     } else if (ts >= workEnd && found.length > 0) {
       // Nested work is counted once.
       workEnd = ts + dur
-      found.at(-1)!.working += dur / 1000
+      found.at(-1)!.workMs += dur / 1000
     }
   return found
 }
-
-export const median = (values: readonly number[]): number =>
-  [...values].sort((a, b) => a - b)[Math.floor(values.length / 2)] ?? 0

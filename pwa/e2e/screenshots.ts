@@ -1,16 +1,14 @@
-// npm run generate -- screenshots: pictures of every screen, on a phone and on a desktop, by day and by
-// night, of a real agent that has torrents in all states; into .cache/screens. Refuses: pictures that weigh
-// more than a clone should.
+// Entry point of `npm run generate -- screenshots`. Captures every screen on a phone and a desktop, in the
+// light and dark theme, with torrents in all states. Fails if the images exceed their size budget.
 
-import { mkdirSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, truncateSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import type { Page } from 'playwright-core'
-import { startCluster } from './cluster.ts'
-import { settled } from './heard.ts'
-import { type Agent, DESKTOP, PHONE, World } from './world.ts'
+import { chromium, type Page } from '@playwright/test'
+import { waitForScreen } from './support/accessibility.ts'
+import { type Agent, startCluster } from './support/agent.ts'
+import { DESKTOP, launchOptions, PHONE, Testbed } from './support/testbed.ts'
 
 /** Budget for all screenshots together, in bytes. */
 const MAX_TOTAL_BYTES = 4 << 20
@@ -35,48 +33,41 @@ const SEEDED = [
   ['موسيقى الصحراء.mp3', 9],
   ['Observaciones del cometa.tar', 27],
 ] as const
-const ARRIVING = [
+const DOWNLOADING = [
   ['Open Street Map of the Pyrenees.pbf', 96],
   ['Sintel, 4K.mkv', 120],
   ['Lectures on beekeeping.mp4', 74],
 ] as const
 
 /** Creates a sparse file. */
-function file(folder: string, name: string, megabytes: number): string {
+function sparseFile(folder: string, name: string, megabytes: number): string {
   const path = join(folder, name)
   writeFileSync(path, '')
   truncateSync(path, megabytes * MB)
   return path
 }
 
-type AgentHandle = Pick<Agent, 'downloads' | 'peers' | 'tell'>
-
-async function publish(agent: AgentHandle, path: string): Promise<string> {
-  const output = await agent.tell('publish', path)
-  return `${/^magnet:.*$/m.exec(output)![0]}&x.pe=127.0.0.1:${agent.peers}`
-}
-
 /** Adds torrents that are seeding, downloading slowly, paused and without peers. */
-async function addSampleTorrents(here: AgentHandle, there: AgentHandle): Promise<void> {
-  await there.tell('limit', '--up', '900kB')
-  for (const [name, megabytes] of SEEDED) await publish(here, file(here.downloads, name, megabytes))
-  const photos = join(there.downloads, 'Photographs of the summer')
+async function addSampleTorrents(agent: Agent, seeder: Agent): Promise<void> {
+  await seeder.run('limit', '--up', '900kB')
+  for (const [name, megabytes] of SEEDED) await agent.publish(sparseFile(agent.downloads, name, megabytes))
+  const photos = join(seeder.downloads, 'Photographs of the summer')
   mkdirSync(photos)
-  for (const month of ['June', 'July', 'August']) file(photos, `${month}.zip`, 21)
-  file(photos, 'Walk to the lake.mp4', 34)
-  const magnets = [await publish(there, photos)]
-  for (const [name, megabytes] of ARRIVING)
-    magnets.push(await publish(there, file(there.downloads, name, megabytes)))
-  for (const magnet of magnets) await here.tell('add', magnet)
-  await here.tell('add', `magnet:?xt=urn:btih:${'5'.repeat(40)}&dn=A%20rare%20recording`)
-  await here.tell('limit', '--schedule', '08:00-18:00/mon-fri', '--alternative-down', '500kB')
-  await here.tell('pause', 'Observaciones del cometa.tar')
+  for (const month of ['June', 'July', 'August']) sparseFile(photos, `${month}.zip`, 21)
+  sparseFile(photos, 'Walk to the lake.mp4', 34)
+  const magnets = [await seeder.publish(photos)]
+  for (const [name, megabytes] of DOWNLOADING)
+    magnets.push(await seeder.publish(sparseFile(seeder.downloads, name, megabytes)))
+  for (const magnet of magnets) await agent.run('add', magnet)
+  await agent.run('add', `magnet:?xt=urn:btih:${'5'.repeat(40)}&dn=A%20rare%20recording`)
+  await agent.run('limit', '--schedule', '08:00-18:00/mon-fri', '--alternative-down', '500kB')
+  await agent.run('pause', 'Observaciones del cometa.tar')
 }
 
 /** Generates announce traffic for the cluster. Returns a function that stops it. */
 function generateAnnounces(ports: readonly number[], infoHashes: readonly string[]): () => Promise<void> {
   let ended = false
-  const come = async (): Promise<void> => {
+  const loop = async (): Promise<void> => {
     for (let i = 0; !ended; i++) {
       const [port, left] = [20_000 + (i % 97), (i % 3) * 5_000_000]
       const hash = infoHashes[(i * i) % infoHashes.length]!
@@ -87,10 +78,10 @@ function generateAnnounces(ports: readonly number[], infoHashes: readonly string
       await sleep(40 + 25 * Math.sin(i / 60))
     }
   }
-  const coming = come()
+  const running = loop()
   return async () => {
     ended = true
-    await coming
+    await running
   }
 }
 
@@ -121,7 +112,7 @@ async function open(page: Page, screen: Screen): Promise<void> {
   ]
   const address = `${SCREENS[screen].replace('torrent', torrent)}${screen === 'swarm' ? hash : ''}`
   await page.evaluate(`location.hash = ${JSON.stringify(address)}`)
-  await settled(page)
+  await waitForScreen(page)
   if (screen === 'select') {
     await page.getByRole('button', { name: 'Select torrents' }).click()
     for (const nth of [1, 2, 4]) await page.getByRole('checkbox').nth(nth).click()
@@ -133,7 +124,7 @@ async function open(page: Page, screen: Screen): Promise<void> {
   await page.waitForTimeout(700)
 }
 
-async function picture(page: Page, name: string): Promise<number> {
+async function screenshot(page: Page, name: string): Promise<number> {
   const session = await page.context().newCDPSession(page)
   const { data } = await session.send('Page.captureScreenshot', { format: 'webp', quality: QUALITY })
   const bytes = Buffer.from(data, 'base64')
@@ -142,7 +133,7 @@ async function picture(page: Page, name: string): Promise<number> {
 }
 
 /** Suspends the leader until another is elected, so that the timeline shows an election. */
-async function elect(pids: ReadonlyMap<string, number>, page: Page): Promise<void> {
+async function forceElection(pids: ReadonlyMap<string, number>, page: Page): Promise<void> {
   const status = page.getByRole('status').filter({ hasText: / leads \d/ })
   await status.waitFor()
   const oldLeader = (await status.textContent())!.split(' ')[0]!
@@ -151,30 +142,34 @@ async function elect(pids: ReadonlyMap<string, number>, page: Page): Promise<voi
   process.kill(pids.get(oldLeader)!, 'SIGCONT')
 }
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-'))
-const world = new World(folder)
+const browser = await chromium.launch(launchOptions())
+const testbed = new Testbed(browser)
 let totalBytes = 0
 try {
   mkdirSync(out, { recursive: true })
-  const [here, there] = await Promise.all([startCluster(world), world.agent('there')])
-  await addSampleTorrents(here, there)
-  const rows = JSON.parse(await here.tell('list', '--json')) as { infoHash: string; name: string }[]
-  const leave = generateAnnounces(
-    [...here.http.values()],
+  const [cluster, seeder] = await Promise.all([startCluster(testbed), testbed.agent('seeder')])
+  const { agent } = cluster
+  await addSampleTorrents(agent, seeder)
+  const rows = JSON.parse(await agent.run('list', '--json')) as { infoHash: string; name: string }[]
+  const stopAnnounces = generateAnnounces(
+    [...cluster.httpPorts.values()],
     rows.map(({ infoHash }) => infoHash),
   )
-  world.ends.push(leave)
-  const first = await world.page(here, DESKTOP)
+  testbed.defer(stopAnnounces)
+  const first = await testbed.open(agent.url, DESKTOP)
   first.setDefaultTimeout(TIMEOUT_MS)
   await first.getByRole('link', { name: 'Cluster' }).click()
-  await elect(here.pids, first)
+  await forceElection(cluster.pids, first)
   await first.context().close()
-  for (const [kind, shape] of [
+  for (const [kind, device] of [
     ['phone', PHONE],
     ['desktop', DESKTOP],
   ] as const)
     for (const colorScheme of ['light', 'dark'] as const) {
-      const page = await world.page(here, shape, { colorScheme, deviceScaleFactor: kind === 'phone' ? 2 : 1 })
+      const page = await testbed.open(agent.url, device, {
+        colorScheme,
+        deviceScaleFactor: kind === 'phone' ? 2 : 1,
+      })
       page.setDefaultTimeout(TIMEOUT_MS)
       const torrent = page.getByRole('link', { name: /Photographs/ })
       await torrent.waitFor()
@@ -183,14 +178,14 @@ try {
       await page.evaluate(`window.swarm = ${JSON.stringify(swarm!.infoHash)}`)
       for (const screen of (Object.keys(SCREENS) as Screen[]).filter((each) => each.includes(only))) {
         await open(page, screen)
-        totalBytes += await picture(page, `${screen}-${kind}-${colorScheme}`)
+        totalBytes += await screenshot(page, `${screen}-${kind}-${colorScheme}`)
         if (screen === 'select') await page.getByRole('button', { name: 'Close' }).click()
       }
       await page.context().close()
     }
 } finally {
-  await world.end()
-  rmSync(folder, { recursive: true, force: true })
+  await testbed.close()
+  await browser.close()
 }
 console.log(`${out}: ${(totalBytes / MB).toFixed(1)} MB`)
-process.exitCode = totalBytes <= MAX_TOTAL_BYTES ? 0 : 1
+process.exitCode = totalBytes > 0 && totalBytes <= MAX_TOTAL_BYTES ? 0 : 1

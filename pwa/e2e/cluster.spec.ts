@@ -1,0 +1,179 @@
+// Tests the cluster screens: failover, token roles, managing a replica and the live swarm view.
+
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, type Page } from '@playwright/test'
+import { freePorts } from '@skep/testing/harness/ports.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
+import { startTracker, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { checkAccessibility } from './support/accessibility.ts'
+import { startCluster } from './support/agent.ts'
+import { test } from './support/test.ts'
+import { PHONE } from './support/testbed.ts'
+
+const HASH = '0123456789abcdef0123456789abcdef01234567'
+/** A BEP 15 connect request: protocol ID, action and transaction ID. */
+const CONNECT = Buffer.from('0000041727101980000000000000002a', 'hex')
+
+const probe = async (http: number, path: string): Promise<number> =>
+  (await fetch(`http://127.0.0.1:${http}${path}`)).status
+
+const announce = (http: number, port: number): Promise<unknown> =>
+  fetch(
+    `http://127.0.0.1:${http}/announce?info_hash=${HASH.replace(/../g, '%$&')}&event=started&left=5000000` +
+      `&peer_id=-TS0000-${String(port).padStart(12, '0')}&port=${port}&downloaded=1000000&compact=1`,
+  ).then((response) => response.text())
+
+/** Sends a BEP 15 connect request and returns the length of the response. */
+async function udpConnectResponseLength(port: number): Promise<number> {
+  const socket = createSocket('udp4')
+  socket.send(CONNECT, port, '127.0.0.1')
+  const [response] = (await once(socket, 'message', { signal: AbortSignal.timeout(5000) })) as [Buffer]
+  socket.close()
+  return response.length
+}
+
+/** Clicks the button labeled `action`, selects `choice` in the dialog and confirms. */
+async function confirmAction(page: Page, action: string, choice: string): Promise<void> {
+  await page.getByRole('button', { name: action }).click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel(choice).check()
+  await dialog.getByRole('button', { name: action }).click()
+}
+
+test('shows the new leader and the failover time after the leader is killed', async ({ testbed }) => {
+  test.slow()
+  const { agent, pids } = await startCluster(testbed)
+  const page = await testbed.open(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Cluster' }).click()
+  const status = page.getByRole('status').filter({ hasText: /leads 3 replicas/ })
+  await expect(status).toBeVisible()
+  await expect(page.getByRole('list', { name: 'Replicas' }).getByRole('listitem').nth(2)).toBeVisible()
+  const oldLeader = /^r\d/.exec((await status.textContent()) ?? '')![0]
+  process.kill(pids.get(oldLeader)!, 'SIGKILL')
+  await expect(
+    page
+      .getByRole('status')
+      .filter({ hasNotText: new RegExp(`^${oldLeader} `) })
+      .filter({ hasText: /leads 3 replicas/ }),
+  ).toBeVisible()
+  await expect(page.getByText('Unreachable')).toBeVisible()
+  await expect(page.getByText(/after .* without a leader/).first()).toBeVisible()
+  await checkAccessibility(
+    testbed,
+    agent.url,
+    async (fresh) => {
+      await fresh.getByRole('link', { name: 'Cluster' }).click()
+      const names = fresh.getByRole('list', { name: 'Replicas' }).getByRole('link')
+      const another = await names.filter({ hasNotText: oldLeader }).first().getAttribute('href')
+      return ['#/cluster', '#/cluster/swarms', another!]
+    },
+    true,
+  )
+})
+
+test('a tracker without an agent shows its cluster only with a valid token, and enforces the role', async ({
+  testbed,
+}) => {
+  test.slow()
+  const [udp, http, control] = await freePorts(3)
+  const dataDir = join(testbed.folder, 'tracker')
+  mkdirSync(dataDir, { recursive: true })
+  const tracker = startTracker({
+    dataDir,
+    log: join(dataDir, 'log'),
+    udpPort: udp!,
+    httpPort: http!,
+    hosts: ['127.0.0.1'],
+    more: ['--control-port', String(control), '--health-port=0', '--memory=16MiB'],
+  })
+  testbed.defer(() => tracker.program.stop())
+  await trackerReady(tracker)
+  const args = ['ctl', 'token', 'add', 'anna', '--role', 'reader', '--json', '--data-dir', dataDir]
+  const created = await runSkep([...args, '--control-port', String(control)])
+  const { token } = JSON.parse(created) as { token: string }
+  const page = await (await testbed.context(PHONE)).newPage()
+  await page.goto(`http://127.0.0.1:${http}/`)
+  await page.getByRole('link', { name: 'Cluster' }).click()
+  const enter = async (text: string): Promise<void> => {
+    await page.getByLabel('Token').fill(text)
+    await page.getByRole('button', { name: 'Connect' }).click()
+  }
+  await enter('not-a-valid-token-xyz')
+  await expect(page.getByText('Invalid token.')).toBeVisible()
+  await enter(token)
+  await expect(page.getByText(/is the only replica/)).toBeVisible()
+  // The reader role may only view, so the tracker rejects the action.
+  await page.getByRole('list', { name: 'Replicas' }).getByRole('link').click()
+  await page.getByRole('button', { name: 'Stop' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Stop' }).click()
+  await expect(page.getByText(/role.*admin|admin.*role/)).toBeVisible()
+  const address = `http://127.0.0.1:${http}/app`
+  await checkAccessibility(testbed, address, async (fresh) => {
+    await fresh.getByLabel('Token').fill(token)
+    await fresh.getByRole('button', { name: 'Connect' }).click()
+    await expect(fresh.getByText(/is the only replica/)).toBeVisible()
+    return ['#/cluster', '#/cluster/swarms', '#/cluster/replicas/r0']
+  })
+})
+
+test('stops, reconfigures, restarts and freezes a replica, and shows its swarms live', async ({
+  testbed,
+}) => {
+  test.slow()
+  const { agent, httpPorts } = await startCluster(testbed)
+  const page = await testbed.open(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Cluster' }).click()
+  const list = page.getByRole('list', { name: 'Replicas' })
+  const follower = list.getByRole('listitem').filter({ hasText: 'Follower' }).getByRole('link').first()
+  const name = (await follower.textContent())!
+  const port = httpPorts.get(name)!
+  await follower.click()
+  await confirmAction(page, 'Stop', 'Standby: you can start it again here')
+  const role = (text: string) => page.getByRole('status').filter({ hasText: text })
+  await expect(role('Stopped')).toBeVisible()
+  expect([await probe(port, '/livez'), await probe(port, '/readyz')]).toEqual([200, 503])
+
+  const field = page.getByLabel('UDP port')
+  await field.fill('70000')
+  await page.getByRole('button', { name: 'Save' }).click()
+  await expect(page.getByRole('alert').filter({ hasText: 'must be a port' })).toBeVisible()
+  const [udp] = await freePorts(1)
+  await field.fill(String(udp))
+  await page.getByRole('button', { name: 'Save' }).click()
+  await expect(page.getByText('Saved')).toBeVisible()
+  await checkAccessibility(testbed, agent.url, async (fresh) => {
+    await fresh.getByRole('link', { name: 'Cluster' }).click()
+    await expect(fresh.getByRole('link', { name })).toBeVisible()
+    return [`#/cluster/replicas/${name}`]
+  })
+  await page.getByRole('button', { name: 'Start' }).click()
+  await expect(role('Follower')).toBeVisible()
+  expect(await udpConnectResponseLength(udp!)).toBe(16)
+
+  // Announce to another replica, so that the peer arrives here by replication.
+  await announce([...httpPorts.values()].find((each) => each !== port)!, 7001)
+  await page.getByRole('link', { name: 'Back' }).click()
+  await page.getByRole('link', { name: 'Swarms' }).click()
+  await page.getByRole('link', { name: HASH }).click()
+  await expect(page.getByText('127.0.0.1:7001')).toBeVisible()
+  await announce(port, 7002)
+  await expect(page.getByText('127.0.0.1:7002')).toBeVisible()
+  await expect(page.getByText('5.00 MB left').first()).toBeVisible()
+  await page.getByRole('link', { name: 'Back' }).click()
+
+  await page.getByRole('link', { name: 'Replicas' }).click()
+  const leader = list.getByRole('listitem').filter({ hasText: 'Leader' }).getByRole('link')
+  const oldLeader = (await leader.textContent())!
+  await leader.click()
+  await confirmAction(page, 'Inject a fault', 'Freeze the replica')
+  await page.getByRole('link', { name: 'Back' }).click()
+  await expect(
+    page
+      .getByRole('status')
+      .filter({ hasNotText: new RegExp(`^${oldLeader} `) })
+      .filter({ hasText: /leads 3 replicas/ }),
+  ).toBeVisible()
+})

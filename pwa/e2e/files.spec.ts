@@ -1,0 +1,113 @@
+// Tests publishing, moving, verifying, playing and deleting a torrent's files.
+
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect } from '@playwright/test'
+import { assertNoOverflow } from './support/accessibility.ts'
+import { test } from './support/test.ts'
+import { PHONE } from './support/testbed.ts'
+
+test('publishes a private hybrid torrent with custom trackers and piece size', async ({ testbed }) => {
+  const agent = await testbed.agent()
+  writeFileSync(join(agent.downloads, 'mine.txt'), 'Dear bees')
+  const page = await testbed.open(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Add' }).click()
+  await page.getByRole('link', { name: 'Publish' }).click()
+  await page.getByRole('button', { name: /^\/.*downloads$/ }).click()
+  await page.getByRole('button', { name: 'Choose: mine.txt' }).click()
+  await page.getByLabel('Private').check()
+  await page.getByLabel('Tracker URLs, one per line').fill('http://tracker.invalid/KEY/announce')
+  await page.getByLabel('Piece size').selectOption('1 MiB')
+  await expect(page.getByLabel('Format')).toHaveValue('v1')
+  await page.getByLabel('Format').selectOption('hybrid')
+  await assertNoOverflow(page)
+  await page.getByRole('button', { name: 'Publish' }).click()
+  await expect(page.getByRole('heading', { name: 'mine.txt' })).toBeVisible()
+  await page.getByRole('link', { name: 'Trackers' }).click()
+  await expect(page.getByText('http://tracker.invalid')).toBeVisible()
+  const [row] = JSON.parse(await agent.run('list', '--json')) as { private: boolean }[]
+  expect(row?.private).toBe(true)
+  await page.getByRole('button', { name: 'Share' }).click()
+  await expect(page.getByText('1 tracker URL was left out')).toBeVisible()
+  const link = page.getByRole('textbox', { name: 'Magnet link' })
+  await expect(link).toHaveValue(/^(?!.*KEY).*btmh/)
+  await page.getByLabel('Include all tracker URLs').click()
+  await expect(page.getByText('can use your passkey')).toBeVisible()
+  await expect(link).toHaveValue(/KEY/)
+})
+
+test('moves and verifies files, and logs the move', async ({ testbed }) => {
+  const agent = await testbed.agent()
+  await agent.publishRandom('song.bin', 1 << 18)
+  // Add it again as a download: an edit would stop a published torrent instead of lowering its progress.
+  const torrent = join(testbed.folder, 'song.torrent')
+  await agent.run('export', 'song.bin', torrent)
+  await agent.run('remove', 'song.bin')
+  await agent.run('add', torrent, '--wait')
+  mkdirSync(join(agent.downloads, 'music'))
+  const page = await testbed.open(agent.url, PHONE)
+  await page.getByRole('link', { name: /song.bin/ }).click()
+  await page.getByRole('link', { name: 'Options' }).click()
+  await page.getByRole('button', { name: 'Move', exact: true }).click()
+  await page.getByRole('button', { name: /^\/.*downloads$/ }).click()
+  await page.getByRole('button', { name: 'Move here: music' }).click()
+  await page.getByRole('link', { name: 'Log' }).click()
+  await expect(page.getByText(/^Moved to .*music$/)).toBeVisible()
+  const path = join(agent.downloads, 'music/song.bin')
+  // Corrupt the second half of the file.
+  writeFileSync(path, Buffer.concat([readFileSync(path).subarray(0, 1 << 17), Buffer.alloc(1 << 17)]))
+  await page.getByRole('button', { name: 'Verify' }).click()
+  await expect(page.getByText('50 % of 262 kB')).toBeVisible()
+})
+
+test("does not overwrite a user's file, and lists the files that a removal leaves in place", async ({
+  testbed,
+}) => {
+  const [seeder, agent] = [await testbed.agent('seeder'), await testbed.agent()]
+  const path = (name: string): string => join(agent.downloads, name)
+  writeFileSync(path('film.mkv'), 'another film')
+  await agent.run('add', await seeder.publishRandom('film.mkv', 1 << 16), '--wait')
+  for (const name of ['own.bin', 'unwanted.bin']) await agent.publishRandom(name, 1 << 16)
+  const page = await testbed.open(agent.url, PHONE)
+  const dialog = page.getByRole('dialog')
+  await page.getByText('film.mkv').click()
+  await expect(page.getByText('Saved as film (2).mkv')).toBeVisible()
+  await page.goBack()
+  for (const name of ['unwanted.bin', 'own.bin']) {
+    await page.getByRole('list').getByText(name).click()
+    await page.getByRole('button', { name: 'Remove' }).click()
+    await dialog.getByLabel('Also delete downloaded files').check()
+    if (name === 'unwanted.bin') await dialog.getByLabel('Include files that Skep did not download').check()
+    await dialog.getByRole('button', { name: 'Remove' }).click()
+  }
+  await expect(dialog.getByRole('heading', { name: '1 file was left in place' })).toBeVisible()
+  await expect(dialog.getByText(path('own.bin'))).toBeVisible()
+  await expect(dialog.getByRole('heading', { level: 3 })).toBeVisible()
+  await dialog.getByRole('button', { name: 'Close' }).click()
+  expect(existsSync(path('own.bin'))).toBe(true)
+  expect(existsSync(path('unwanted.bin'))).toBe(false)
+})
+
+test('plays and saves a file through a URL that the service worker does not intercept', async ({
+  testbed,
+}) => {
+  const agent = await testbed.agent()
+  await agent.publishRandom('song.wav', 1 << 16)
+  const page = await testbed.open(agent.url, PHONE)
+  await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
+  await page.reload()
+  await page.getByRole('link', { name: /song.wav/ }).click()
+  await page.getByRole('button', { name: 'Play: song.wav' }).click()
+  const opened = page.context().waitForEvent('page')
+  await page.getByRole('link', { name: 'Open in a player' }).click()
+  const player = await opened
+  await player.waitForLoadState()
+  expect(await player.evaluate('document.contentType')).toMatch(/^audio\//)
+  const saved = page.waitForEvent('download')
+  await page.getByRole('dialog').getByRole('link', { name: 'Save' }).click()
+  expect(readFileSync(await (await saved).path())).toEqual(readFileSync(join(agent.downloads, 'song.wav')))
+  await page.getByRole('button', { name: 'Close' }).click()
+  // The agent cannot serve files of a paused torrent.
+  await page.getByRole('button', { name: 'Pause' }).click()
+  await expect(page.getByRole('button', { name: 'Play: song.wav' })).toHaveCount(0)
+})

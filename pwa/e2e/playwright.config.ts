@@ -1,0 +1,16 @@
+// Playwright Test configuration. The tests run in the system's Chromium against real agents and trackers.
+
+import { defineConfig } from '@playwright/test'
+import { launchOptions } from './support/testbed.ts'
+
+export default defineConfig({
+  testMatch: '*.spec.ts',
+  outputDir: '../../.cache/playwright',
+  // Each test starts several processes. More workers would make replicas miss their heartbeats.
+  workers: 1,
+  timeout: 180_000,
+  expect: { timeout: 30_000 },
+  forbidOnly: process.env.CI === 'true',
+  reporter: 'list',
+  use: { launchOptions: launchOptions(), screenshot: 'only-on-failure' },
+})

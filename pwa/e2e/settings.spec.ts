@@ -1,0 +1,59 @@
+// Tests speed limits, the data saver and the settings screen.
+
+import { mkdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect } from '@playwright/test'
+import { assertNoOverflow } from './support/accessibility.ts'
+import { test } from './support/test.ts'
+import { PHONE } from './support/testbed.ts'
+
+test('the alternative speed button asks for limits when none are set, and never raises a limit', async ({
+  testbed,
+}) => {
+  const agent = await testbed.agent('agent', ['--max-up', '100kB'])
+  await expect(agent.run('limit', '--alternative', 'on')).rejects.toThrow('no alternative limit is set')
+  const page = await testbed.open(agent.url, PHONE)
+  await page.getByRole('button', { name: 'Use alternative limits' }).click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel('Download speed').selectOption('500000')
+  await assertNoOverflow(page)
+  await dialog.getByRole('button', { name: 'Use alternative limits' }).click()
+  await expect(page.getByRole('button', { name: 'Use alternative limits', pressed: true })).toBeVisible()
+  const active = (await agent.run('limit')).split('\n').at(-1)!
+  expect(active).not.toMatch(/none|no limit/)
+})
+
+test('browser settings still work when the agent cannot access its settings file', async ({ testbed }) => {
+  const agent = await testbed.agent()
+  const path = join(agent.dataDir, 'settings.json')
+  rmSync(path, { force: true })
+  // A directory at this path makes saving fail.
+  mkdirSync(path)
+  const page = await testbed.open(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Settings' }).click()
+  await expect(page.getByText(/^Failed: /)).toBeVisible()
+  await page.getByLabel('Language').selectOption('Español')
+  await expect(page.getByRole('heading', { name: 'Ajustes' })).toBeVisible()
+})
+
+test('the data saver requests fewer updates, loses none and survives a reload', async ({ testbed }) => {
+  const agent = await testbed.agent()
+  await agent.publishRandom('one.bin', 1 << 16)
+  const page = await (await testbed.context(PHONE)).newPage()
+  const frames: string[] = []
+  page.on('websocket', (socket) => socket.on('framesent', ({ payload }) => frames.push(String(payload))))
+  await page.goto(agent.url)
+  await expect(page.getByText('one.bin')).toBeVisible()
+  await page.getByRole('link', { name: 'Settings' }).click()
+  await page.getByLabel('Data saver').check()
+  await page.getByRole('link', { name: 'Transfers' }).click()
+  await agent.publishRandom('two.bin', 1 << 16)
+  await expect(page.getByText('two.bin')).toBeVisible()
+  const subscriptions = (): string =>
+    frames
+      .filter((frame) => frame.includes('"subscribe"'))
+      .map((frame) => (frame.includes('"sparing":true') ? 'few' : 'all'))
+      .join()
+  await page.reload()
+  await expect.poll(subscriptions).toBe('all,few,few')
+})

@@ -1,0 +1,81 @@
+// Owns everything that one test starts: a temporary directory, agents, and browser contexts that emulate a
+// phone or a desktop.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { Browser, BrowserContext, BrowserContextOptions, LaunchOptions, Page } from '@playwright/test'
+import { chromium } from '@skep/e2e/services/install.ts'
+import { startAgent } from '@skep/testing/harness/agent.ts'
+import { freePorts } from '@skep/testing/harness/ports.ts'
+import type { Program } from '@skep/testing/harness/processes.ts'
+import { Agent } from './agent.ts'
+
+export const PHONE = { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true } as const
+export const DESKTOP = { viewport: { width: 1280, height: 800 } } as const
+export type Device = typeof PHONE | typeof DESKTOP
+
+/** The browser logs these errors regardless of how the application handles them. */
+const NETWORK_ERROR = /WebSocket|ERR_CONNECTION|ERR_INTERNET_DISCONNECTED|status of (400|401|403|503|504)/
+
+export const launchOptions = (): LaunchOptions => ({ executablePath: chromium(), args: ['--disable-gpu'] })
+
+type RestartableAgent = Agent & { kill(): void; start(): Promise<void> }
+
+export class Testbed {
+  readonly folder = mkdtempSync(join(tmpdir(), 'skep-pwa-'))
+  /** Uncaught exceptions and console errors of all pages. */
+  readonly browserErrors: string[] = []
+  readonly #browser: Browser
+  readonly #cleanups: (() => unknown)[] = []
+
+  constructor(browser: Browser) {
+    this.#browser = browser
+  }
+
+  /** Starts an agent without DHT and LSD, so that it knows only the peers that the test gives it. */
+  async agent(name = 'agent', more: readonly string[] = []): Promise<RestartableAgent> {
+    const home = join(this.folder, name)
+    const [controlPort, peerPort] = (await freePorts(2)) as [number, number]
+    let program: Program | undefined
+    const start = async (): Promise<void> => {
+      const flags = { 'control-port': controlPort, 'listen-port': peerPort }
+      const running = await startAgent({ home, flags, more })
+      program = running.program
+      running.remote.close()
+    }
+    this.defer(() => program?.stop())
+    await start()
+    const agent = new Agent(join(home, 'data'), join(home, 'downloads'), controlPort, peerPort)
+    return Object.assign(agent, { start, kill: () => program?.kill('SIGKILL') })
+  }
+
+  async context(device: Device, options: BrowserContextOptions = {}): Promise<BrowserContext> {
+    const context = await this.#browser.newContext({ ...device, ...options })
+    this.defer(() => context.close())
+    context.setDefaultTimeout(30_000)
+    context.on('weberror', (error) => this.browserErrors.push(String(error.error())))
+    context.on('console', (message) => {
+      if (message.type() === 'error' && !NETWORK_ERROR.test(message.text()))
+        this.browserErrors.push(message.text())
+    })
+    return context
+  }
+
+  /** Opens a URL in a new context. */
+  async open(url: string, device: Device, options: BrowserContextOptions = {}): Promise<Page> {
+    const page = await (await this.context(device, options)).newPage()
+    await page.goto(url)
+    return page
+  }
+
+  /** Registers a function for `close` to call. */
+  defer(cleanup: () => unknown): void {
+    this.#cleanups.push(cleanup)
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.#cleanups.map((cleanup) => cleanup()))
+    rmSync(this.folder, { recursive: true, force: true })
+  }
+}

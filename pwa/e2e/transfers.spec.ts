@@ -1,0 +1,153 @@
+// Tests adding, listing, selecting and removing torrents. Elements are located by accessible name and role,
+// as a user would find them.
+
+import { join } from 'node:path'
+import { expect } from '@playwright/test'
+import { assertNoOverflow, checkAccessibility } from './support/accessibility.ts'
+import { test } from './support/test.ts'
+import { DESKTOP, PHONE } from './support/testbed.ts'
+import { uploadLargeTorrent } from './support/upload.ts'
+
+test('downloads a magnet link from another agent on a phone', async ({ testbed }) => {
+  const [seeder, agent] = [await testbed.agent('seeder'), await testbed.agent()]
+  const magnet = await seeder.publishRandom('film.bin')
+  const page = await testbed.open(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Add' }).click()
+  await page.getByLabel(/Magnet link/).fill(magnet)
+  await page.getByRole('button', { name: 'Download' }).click()
+  await expect(page.getByRole('heading', { name: 'film.bin' })).toBeVisible()
+  await expect(page.getByText('Seeding')).toBeVisible()
+  expect(await page.evaluate('location.href')).not.toContain('token')
+})
+
+test('adds several pasted links, and shows the errors of an invalid link and of a web seed', async ({
+  testbed,
+}) => {
+  const seeder = await testbed.agent('seeder')
+  // The other agent's control port stands in for a web server without the file.
+  const agent = await testbed.agent('agent', ['--tracker', seeder.origin])
+  await seeder.publishRandom('film.bin')
+  await seeder.run('export', 'film.bin', join(testbed.folder, 'film.torrent'))
+  const { infoHash } = JSON.parse(await agent.run('add', '--json', join(testbed.folder, 'film.torrent')))
+  const page = await testbed.open(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Add' }).click()
+  const field = page.getByLabel(/Magnet link/)
+  await field.fill(
+    `${'1'.repeat(40)}\nmagnet:?dn=broken\nmagnet:?xt=urn:btih:${infoHash}&ws=${seeder.origin}/gone.bin`,
+  )
+  await page.getByRole('button', { name: 'Download' }).click()
+  await expect(page.getByText(/Added 2 of 3.*magnet:\?dn=broken/s)).toBeVisible()
+  await expect(field).toHaveValue('magnet:?dn=broken')
+  await page.evaluate(`location.hash = '#/torrent/${infoHash}/trackers'`)
+  await expect(page.getByText('1 file failed')).toBeVisible()
+  await expect(page.getByText('HTTP status 404')).toBeVisible()
+})
+
+test('uploads a large .torrent file, and rejects one above the limit', async ({ testbed }) => {
+  const agent = await testbed.agent()
+  await uploadLargeTorrent(await testbed.open(agent.url, PHONE), agent.downloads)
+})
+
+test('keeps the scroll position of the list, and offers to add a pasted link or a dropped file', async ({
+  testbed,
+}) => {
+  const agent = await testbed.agent()
+  const magnet = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}&dn=Number ${digit}`
+  for (const digit of '123456789abc') await agent.run('add', magnet(digit))
+  const page = await testbed.open(agent.url, PHONE)
+  await expect(page.getByRole('link', { name: 'Number c' })).toBeVisible()
+  const top = "document.querySelector('.scrolls').scrollTop"
+  await page.evaluate(`${top} = 300`)
+  await page.getByRole('link', { name: 'Number 7' }).click()
+  await page.getByRole('link', { name: 'Peers' }).click()
+  await page.getByRole('link', { name: 'Back' }).click()
+  await expect(page.getByRole('link', { name: 'Number 7' })).toBeVisible()
+  expect(await page.evaluate(top)).toBe(300)
+  await page.reload()
+  await expect(page.getByRole('link', { name: 'Number 7' })).toBeVisible()
+  expect(await page.evaluate(top)).toBe(300)
+  await page.evaluate(`{
+      const clipboardData = new DataTransfer()
+      clipboardData.setData('text', ${JSON.stringify(magnet('d'))})
+      document.body.dispatchEvent(new ClipboardEvent('paste', { clipboardData, bubbles: true }))
+    }`)
+  await expect(page.getByLabel(/Magnet link/)).toHaveValue(magnet('d'))
+  await page.evaluate(`{
+      const dataTransfer = new DataTransfer()
+      dataTransfer.items.add(new File(['d'], 'a.torrent'))
+      document.body.dispatchEvent(new DragEvent('drop', { dataTransfer, bubbles: true }))
+    }`)
+  await expect(page.getByText('1 .torrent file')).toBeVisible()
+})
+
+test('renders hostile names as text that does not widen the page', async ({ testbed }) => {
+  const agent = await testbed.agent()
+  const names = ['<img src=x onerror=alert(1)>', '\u202egnp.exe', 'a'.repeat(300), '"><script>x</script>']
+  for (const [i, name] of names.entries())
+    await agent.run('add', `magnet:?xt=urn:btih:${String(i + 1).repeat(40)}&dn=${encodeURIComponent(name)}`)
+  const page = await testbed.open(agent.url, PHONE)
+  await expect(page.getByText('<img src=x onerror=alert(1)>')).toBeVisible()
+  expect(await page.locator('main img, main script').count()).toBe(0)
+  await assertNoOverflow(page)
+})
+
+test('undoes the removal of a torrent', async ({ testbed }) => {
+  const agent = await testbed.agent()
+  await agent.publishRandom('kept.bin', 1 << 18)
+  const page = await testbed.open(agent.url, DESKTOP)
+  await page.getByText('kept.bin').click()
+  await page.getByRole('button', { name: 'Remove' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Remove' }).click()
+  await page.getByRole('button', { name: 'Undo' }).click()
+  await page.getByRole('button', { name: 'Pause: kept.bin' }).click()
+  await expect(page.getByRole('button', { name: 'Resume: kept.bin' })).toBeVisible()
+})
+
+test('pauses several selected torrents while another one is open', async ({ testbed }) => {
+  const agent = await testbed.agent()
+  for (const name of ['one.bin', 'two.bin', 'three.bin']) await agent.publishRandom(name, 1 << 16)
+  const page = await testbed.open(agent.url, DESKTOP)
+  await page.getByRole('link', { name: /one.bin/ }).click()
+  await expect(page.getByRole('heading', { name: 'one.bin' })).toBeVisible()
+  await page.getByRole('link', { name: /three.bin/ }).focus()
+  await page.keyboard.press('ArrowDown')
+  await page.keyboard.press('Control+Enter')
+  await page.getByRole('checkbox', { name: 'three.bin' }).check()
+  await page.getByRole('region', { name: 'Select torrents' }).getByRole('button', { name: 'Pause' }).click()
+  await page.getByRole('button', { name: 'Close' }).click()
+  await expect(page.getByRole('button', { name: 'Resume: two.bin' })).toBeVisible()
+  await expect(page.getByRole('button', { name: 'Resume: three.bin' })).toBeVisible()
+  await expect(page.getByRole('button', { name: 'Pause: one.bin' })).toBeVisible()
+})
+
+test('adds a label, filters the list by it and removes it', async ({ testbed }) => {
+  const agent = await testbed.agent()
+  for (const name of ['one.flac', 'two.iso']) await agent.publishRandom(name, 1 << 16)
+  const page = await testbed.open(agent.url, PHONE)
+  await page.getByRole('link', { name: /one.flac/ }).click()
+  await page.getByRole('link', { name: 'Options' }).click()
+  await page.getByLabel('New label').fill('music')
+  await page.getByRole('button', { name: 'Add', exact: true }).click()
+  await expect(page.getByRole('button', { name: 'Remove label music' })).toBeVisible()
+  await page.getByRole('link', { name: 'Transfers' }).click()
+  await page.getByRole('button', { name: 'music' }).click()
+  await expect(page.getByText('two.iso')).toHaveCount(0)
+  await expect(page.getByText('one.flac')).toBeVisible()
+  const listed = await agent.run('list', '--label', 'music', '--json')
+  expect(JSON.parse(listed)).toHaveLength(1)
+  await agent.run('label', 'one.flac', '--remove', 'music')
+  await expect(page.getByText('two.iso')).toBeVisible()
+})
+
+test('every screen passes axe (WCAG 2.2 AA) in both themes, on a phone and a desktop', async ({
+  testbed,
+}) => {
+  const agent = await testbed.agent()
+  await agent.publishRandom('one.mp3', 1 << 20)
+  await checkAccessibility(testbed, agent.url, async (page) => {
+    await expect(page.getByText('one.mp3')).toBeVisible()
+    const torrent = await page.getByRole('link', { name: /one.mp3/ }).getAttribute('href')
+    const parts = ['peers', 'trackers', 'log', 'options'].map((part) => `${torrent}/${part}`)
+    return ['#/transfers', '#/add/', '#/publish', '#/settings', '#/agents', torrent!, ...parts]
+  })
+})
