@@ -423,7 +423,7 @@ test('before bootstrap a replica serves status, drain and stop, and rejects clus
   assert.deepEqual(seen.stops, [false])
   recorded.memberOperations = true
   const chunks = await Array.fromAsync(cluster.saveSnapshot({}))
-  assert.equal(Buffer.concat(chunks.map(({ chunk: chunk }) => chunk)).toString(), 'abcdef')
+  assert.equal(Buffer.concat(chunks.map(({ chunk }) => chunk)).toString(), 'abcdef')
   assert.ok(chunks.every(({ totalBytes }) => totalBytes === 6n))
 })
 

@@ -309,7 +309,7 @@ class ControlListener {
       status: 429,
       body: { code: 'resource_exhausted', message: more },
       headers: { 'retry-after': String(retryAfterSeconds) },
-      delayMs: delayMs,
+      delayMs,
     }
   }
 

@@ -87,7 +87,7 @@ export class Authenticator {
     count: number,
   ): number {
     if (this.macCache.length === 0) this.allocateCache()
-    const { lookup: lookup, macCache } = this
+    const { lookup, macCache } = this
     const found = lookup.find(number) && lookup.kind === PASSKEY_RECORD
     const k = found ? this.cacheOffset(number) : SLOTS * CACHE_ENTRY_WORDS
     let now = 0
@@ -122,7 +122,7 @@ export class Authenticator {
   }
 
   private cacheMacs(k: number, number: number, revision: number): void {
-    const { macCache, lookup: lookup } = this
+    const { macCache, lookup } = this
     const { generation, passkeyKey, previousPasskeyKey } = credentialKeys(this.store)
     const { expirySeconds } = lookup
     const infoHash = lookup.allTorrents ? null : new Uint8Array(lookup.infoHash.slice().buffer)
@@ -147,7 +147,7 @@ export class Authenticator {
     const word0 = words[at]!
     if (known || (word0 & KIND_MASK) === LEAVE) return ADMITTED
     if ((word0 & HAS_PASSKEY) === 0) return this.mode === PASSKEYS_REQUIRED ? MISSING : ADMITTED
-    const { lookup: lookup } = this
+    const { lookup } = this
     if (!lookup.find(words[at + WORD_PASSKEY]!)) return INVALID
     return lookup.maxPeers !== 0 && lookup.peers >= lookup.maxPeers ? PASSKEY_PEER_LIMIT : ADMITTED
   }

@@ -45,7 +45,7 @@ export class SignatureVerifier {
 
   /** Verifies a signature. Returns ADMITTED or a rejection code (rejections.ts). */
   verify({ kind, number, mac, data, atSeconds, nonce }: PresentedCredential, nowSeconds: number): number {
-    const { lookup: lookup } = this
+    const { lookup } = this
     if (kind !== SIGNATURE) return INVALID
     if (nonce !== '' && Math.abs(nowSeconds - atSeconds) > SIGNED_WINDOW_SECONDS) return CLOCK_SKEW
     if (!lookup.find(number) || lookup.kind !== KEY_RECORD) return BAD_SIGNATURE
@@ -71,7 +71,7 @@ export class SignatureVerifier {
   }
 
   private remember(number: number, nonce: string, nowSeconds: number): number {
-    const { nonces, maxNonces: maxNonces } = this
+    const { nonces, maxNonces } = this
     for (const [old, untilSeconds] of nonces) {
       if (untilSeconds >= nowSeconds) break
       nonces.delete(old)

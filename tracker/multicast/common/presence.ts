@@ -80,7 +80,7 @@ export class Presence {
     const { clusterId: cluster, name: leader, number: leaderId, members } = state
     const announceList = tiersOf([own, ...others], v6)
     const bytes = encodeDiscovered(0, { announceList, cluster, leader, leaderId, members })
-    this.responses[Number(v6)] = { state: state, atMs: nowMs, bytes }
+    this.responses[Number(v6)] = { state, atMs: nowMs, bytes }
     return bytes
   }
 

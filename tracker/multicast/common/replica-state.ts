@@ -76,7 +76,7 @@ export class ReplicaStatePoller {
   private async poll(): Promise<void> {
     const keys = this.keys()
     if (this.client?.keys !== keys)
-      this.client = { keys: keys, client: clusterClient(this.url, keys.map(controlToken)) }
+      this.client = { keys, client: clusterClient(this.url, keys.map(controlToken)) }
     this.tokenRejected = false
     const options = { timeoutMs: TIMEOUT_MS, signal: this.stopping.signal }
     const found =

@@ -160,7 +160,7 @@ async function leaderOf(replicas: readonly Replica[]): Promise<Replica> {
 /** Returns the difference between a replica's table and the expected one. */
 async function differenceAt({ client }: Replica, expected: Store): Promise<RestoreDifference> {
   const chunks = async function* () {
-    for await (const { chunk: chunk } of client.saveSnapshot({})) yield chunk
+    for await (const { chunk } of client.saveSnapshot({})) yield chunk
   }
   return differenceOf(await tableOf(chunksIn(chunks())), expected, 1)
 }

@@ -123,7 +123,7 @@ export async function run(options: RunOptions, existingBase: BaseServices | null
     const top = () => topOf([...udp.talkers, talkers], named, monotonicMs())
     const { snapshot, backup } = replica
     const reporting = { status: report.status, ...report.handlers, live: report.live, top }
-    controlListener.attachMember({ ...reporting, changes, members: replica, replica, snapshot, streamBackup: streamBackup: backup })
+    controlListener.attachMember({ ...reporting, changes, members: replica, replica, snapshot, streamBackup: backup })
 
     return {
       ports: { ...udp.ports, http: http.port, control: controlListener.port, health: health.port },
