@@ -155,6 +155,9 @@ async function run(suite: Suite, options: Options): Promise<'skipped' | undefine
   setTimeoutFactor(options.patience)
   const keep = options.keep === true || state !== undefined
   let chosen = SCENARIOS.filter(({ name, usual }) => only?.includes(name) ?? (full || usual))
+  const omitted = SCENARIOS.filter((one) => !chosen.includes(one)).map(({ name }) => name)
+  // .ci/run copies this line to its summary.
+  if (only === undefined && !full) print(`only with --full: scenarios ${omitted.join(', ')}`)
   const upgrades = chosen.some((one) => UPGRADE_SCENARIOS.includes(one))
   if (upgrades && image !== undefined) {
     missing('release-image', 'upgrades from a release run only on the test cluster and on kind')

@@ -113,7 +113,7 @@ async function powerOffReplica(world: ScenarioContext, pod: string): Promise<voi
 export const addresses: Scenario = {
   name: 'addresses',
   what: "each replica has its own address; the leader's node loses its power, and another one answers there",
-  usual: true,
+  usual: false,
   lab: true,
   minutes: 8,
   async run(world) {

@@ -99,7 +99,7 @@ async function withCluster(
 export const deletion: Scenario = {
   name: 'deletion',
   what: 'a TrackerCluster deleted with its volumes retained, and made again; then deleted with them',
-  usual: true,
+  usual: false,
   minutes: 6,
   async run(world) {
     await withCluster(world, 'kept', { storage: { size: '256Mi', retention: 'Retain' } }, async () => {

@@ -269,7 +269,7 @@ export const disk: Scenario = {
 export const two: Scenario = {
   name: 'two',
   what: 'five replicas, two crash at once, the leader among them',
-  usual: true,
+  usual: false,
   lab: true,
   minutes: 6,
   async run(world) {
@@ -317,7 +317,7 @@ async function killOperator(world: ScenarioContext): Promise<void> {
 export const operator: Scenario = {
   name: 'operator',
   what: 'the operator is killed in the middle of growing, upgrading, replacing and shrinking',
-  usual: true,
+  usual: false,
   minutes: 10,
   async run(world) {
     const { next } = world.target.images

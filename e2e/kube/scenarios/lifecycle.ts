@@ -128,7 +128,7 @@ export const scale: Scenario = {
 export const autoscale: Scenario = {
   name: 'autoscale',
   what: 'autoscaling: replicas are added under load and taken when it ends',
-  usual: true,
+  usual: false,
   minutes: 6,
   async run(world) {
     const autoscaling = {
