@@ -23,7 +23,7 @@ const NAME_REFRESH_MS = 10 * 60_000
 
 type Caller = Pick<SessionContext, 'peers' | 'signer' | 'log'>
 
-/** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and in `ticket` its passkey or null. */
+/** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and its passkey or null. */
 export type Service = { readonly origin: string; readonly passkey: string | null }
 
 /** Returns the distinct endpoints among `origins` and the origins of the HTTP trackers in `urls`. */
@@ -86,7 +86,8 @@ async function call(
   method: string,
   request: object,
 ): Promise<number | string> {
-  const credentials = passkey === null ? {} : { passkey }
+  // Trackers up to 0.4.0 know the passkey field only by its deprecated name, which newer ones still accept.
+  const credentials = passkey === null ? {} : { ticket: passkey }
   const body = Buffer.from(JSON.stringify({ ...request, ...credentials, peerId: peers.peerId.toBase64() }))
   const signed = passkey === null ? signer?.headers(SERVICE_PATH + method, body) : {}
   const response = await fetch(origin + SERVICE_PATH + method, {

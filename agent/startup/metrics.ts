@@ -19,14 +19,21 @@ export type MetricSources = {
   readonly dht: () => DhtView | null
 }
 
-/** Names of the DHT's counters for rejected input. */
-const DHT_REJECT_REASONS = ['malformed', 'unasked', 'limited', 'badTokens', 'foreign', 'dropped'] as const
+/** The DHT's counters for rejected input, each with the value of its `reason` label. */
+const DHT_REJECT_REASONS = [
+  ['malformed', 'malformed'],
+  ['unsolicited', 'unsolicited'],
+  ['rateLimited', 'rate_limited'],
+  ['invalidTokens', 'invalid_token'],
+  ['outOfScope', 'out_of_scope'],
+  ['dropped', 'evicted'],
+] as const
 
 const TOTALS: readonly (readonly [name: string, help: string, total: keyof Totals])[] = [
   ['skep_agent_down_bytes_total', 'Payload bytes downloaded', 'down'],
   ['skep_agent_up_bytes_total', 'Payload bytes uploaded', 'up'],
-  ['skep_agent_wasted_bytes_total', 'Downloaded bytes that were corrupt or duplicate', 'wasted'],
-  ['skep_agent_wrong_pieces_total', 'Pieces that failed the hash check', 'wrongPieces'],
+  ['skep_agent_wasted_bytes_total', 'Downloaded bytes that were corrupt or duplicate', 'wastedBytes'],
+  ['skep_agent_wrong_pieces_total', 'Pieces that failed the hash check', 'failedPieces'],
   ['skep_agent_banned_peers_total', 'Peers banned for corrupt data or protocol violations', 'bannedPeers'],
 ]
 
@@ -93,8 +100,8 @@ function dhtRejected(dht: MetricSources['dht']): Counter {
     collect() {
       const view = dht()
       this.reset()
-      for (const reason of DHT_REJECT_REASONS)
-        this.inc({ reason }, (view?.[4]?.counters[reason] ?? 0) + (view?.[6]?.counters[reason] ?? 0))
+      for (const [counter, reason] of DHT_REJECT_REASONS)
+        this.inc({ reason }, (view?.[4]?.counters[counter] ?? 0) + (view?.[6]?.counters[counter] ?? 0))
     },
   })
 }

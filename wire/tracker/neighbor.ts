@@ -46,7 +46,7 @@ export type Neighbor = {
 
 export type NeighborMessage = {
   readonly neighbor: Neighbor
-  /** The session ID as 16 hex digits, like those in `heard`. */
+  /** The session ID as 16 hex digits, like those in `seenSessions`. */
   readonly session: string
   readonly counter: number
   readonly seenSessions: readonly string[]
@@ -73,7 +73,7 @@ export function encodeNeighbor(cluster: string, key: SealingKey, message: Neighb
   const seenSessions = bytesOf(message.seenSessions.slice(0, MAX_SEEN_SESSIONS).join(''))
   const body = encode({
     addresses: addresses.slice(0, MAX_ADDRESSES),
-    seenSessions,
+    heard: seenSessions,
     http: httpPort,
     name,
     udp: udpPort,
@@ -86,7 +86,7 @@ export function encodeNeighbor(cluster: string, key: SealingKey, message: Neighb
 }
 
 /**
- * The decoding result. `said`: a valid message. `stranger`: from another cluster. `sealed`: malformed, or not
+ * The decoding result. `other-cluster`: the sender belongs to another cluster. `invalid`: malformed, or not
  * encrypted with a known key.
  */
 export type DecodedNeighbor =

@@ -61,7 +61,7 @@ export type TorrentRecord = {
   /** File priorities by index in the torrent. Files without an entry are `normal`. */
   readonly files: Readonly<Record<number, FilePriority>>
   /** The most recently connected peers, which are tried first at the next start. */
-  readonly onHandshake: readonly Candidate[]
+  readonly met: readonly Candidate[]
   /** Per-peer settings by address. */
   readonly peers: Readonly<Record<string, PeerSettings>>
   /** True if the torrent was created from local files with `publish`. */
@@ -85,7 +85,7 @@ export const RECORD_DEFAULTS = {
   ...{ infoHashV2: null, link: null, tiers: [], trackers: [], webSeeds: [], from: [], names: {} },
   ...{ paused: false, untilMetadata: false, sequential: false, whole: false, origin: null },
   ...{ downLimit: null, upLimit: null, completedAt: null, downloadedBytes: 0, uploadedBytes: 0 },
-  ...{ files: {}, onHandshake: [], peers: {}, labels: [] },
+  ...{ files: {}, met: [], peers: {}, labels: [] },
   completedEvent: 'waiting',
   overwrite: false,
   hasLedger: false,

@@ -40,6 +40,7 @@ const BLOCK_BYTES = 16 * 1024
 const ESCAPING_PATH = /^[/\\]|(^|[/\\])\.\.([/\\]|$)/
 const LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
+/** Encodes resume data. The stored keys `aside` and `unproven` hold `skipped` and `unverified`. */
 export function writeResume(contents: Contents, state: Resume): Uint8Array {
   const body = encode({
     torrent: identity(contents),
@@ -47,9 +48,9 @@ export function writeResume(contents: Contents, state: Resume): Uint8Array {
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
     marks: marksToBytes(state.marks),
     links: Uint8Array.from(state.marks, (mark) => Math.min(MAX_LINKS, Number(mark?.links ?? 1))),
-    skipped: [...state.skipped],
+    aside: [...state.skipped],
     names: [...state.names].map(([file, path]): Encodable => [file, path]),
-    unverified: [...state.unverified],
+    unproven: [...state.unverified],
     extra: JSON.stringify(state.extra ?? null),
   })
   const bytes = Buffer.alloc(HEAD_BYTES + body.length)
