@@ -46,11 +46,7 @@ const privateTorrent: Scenario = {
     const hashes = [open, closed].map(({ infoHash }) => Buffer.from(infoHash).toString('hex'))
     const capture = [...scene.hosts[0]!.enter, 'python3', join(import.meta.dirname, 'capture.py'), 'eth0']
     const sniffer = scene.keep(startProgram([...capture, ...hashes], { log: join(scene.folder, 'ear') }))
-    await until(
-      'packets are captured',
-      READY_MS,
-      () => readFileSync(sniffer.log, 'utf8').includes('ready') || undefined,
-    )
+    await until('packets are captured', READY_MS, () => readFileSync(sniffer.log, 'utf8').includes('ready'))
     const discoveryArgs = ['--dht', 'on', '--lsd', 'on', '--share-dir', scene.folder]
     const agents = [
       await scene.agent('seeder', 0, {

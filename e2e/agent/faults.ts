@@ -72,8 +72,10 @@ const leaderKilled: Scenario = {
       await leecher.remote.add(shared.torrent)
       const arrived = async (): Promise<number> => (await rowOf(leecher)).downloadedBytes
       const reach = (part: number): Promise<true> =>
-        until(`${100 * part} % is here`, PROGRESS_TIMEOUT_MS, async () =>
-          (await arrived()) > part * shared.bytes ? true : undefined,
+        until(
+          `${100 * part} % is here`,
+          PROGRESS_TIMEOUT_MS,
+          async () => (await arrived()) > part * shared.bytes,
         )
       const timed = async (to: number): Promise<number> => {
         const [from, before] = [performance.now(), await arrived()]
@@ -90,7 +92,7 @@ const leaderKilled: Scenario = {
         PROGRESS_TIMEOUT_MS,
         async () => {
           const counts = await scrape(others[0]!.seat.address, UDP_PORT, shared.infoHash)
-          return counts?.seeders === 2 || undefined
+          return counts?.seeders === 2
         },
       )
       const summary = `${(before / 1e3).toFixed(2)} MB/s before, ${(after / 1e3).toFixed(2)} after; the others count two seeders`

@@ -132,7 +132,7 @@ export class Scene {
   seeded(infoHash: Uint8Array, address = HUB_4): Promise<true> {
     return until('a seeder is announced', SEED_MS, async () => {
       const counts = await scrape(address, UDP_PORT, infoHash)
-      return counts !== undefined && counts.seeders > 0 ? true : undefined
+      return counts !== undefined && counts.seeders > 0
     })
   }
 
@@ -142,7 +142,7 @@ export class Scene {
     await until(
       `${agent.name} has it all`,
       DOWNLOAD_MS,
-      async () => (await rowOf(agent, hash)).state === 'seeding' || undefined,
+      async () => (await rowOf(agent, hash)).state === 'seeding',
     )
     if ((await hasContent(join(agent.downloads, name), { infoHash, name, ...content })) !== true)
       throw new Error(`${agent.name} says that it has all, but the file differs`)

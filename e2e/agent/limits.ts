@@ -61,7 +61,7 @@ const limits: Scenario = {
     ]
     await leecher.remote.ask({ command: 'settings', down: cases[0]![1] })
     await leecher.remote.add(shared.torrent)
-    await until('data flows', FLOW_MS, async () => ((await arrived(leecher)) > 0 ? true : undefined))
+    await until('data flows', FLOW_MS, async () => (await arrived(leecher)) > 0)
     const results: string[] = []
     const wrong: string[] = []
     for (const [name, wanted, limit, count] of cases) {

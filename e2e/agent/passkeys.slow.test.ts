@@ -45,9 +45,7 @@ test('who signs or has a passkey is served, everybody else hears why not, and re
     until('word of the trackers', AGENT_TIMEOUT_MS, async () => {
       const rows = await trackersOf(agent, infoHash)
       const refused = rows.some(({ problem }) => /passkey|signature/.test(problem ?? ''))
-      return (
-        (expectWorking ? rows.some(({ state }) => state === 'working') && !refused : refused) || undefined
-      )
+      return expectWorking ? rows.some(({ state }) => state === 'working') && !refused : refused
     })
   await waitForTrackerState(signer!, true)
   await Promise.all([guest!, anonymous!].map((agent) => agent.remote.add(torrent)))

@@ -47,9 +47,7 @@ test('agents find each other while any one replica is down, and leave the swarm 
       await until('an answer of a living replica', AGENT_TIMEOUT_MS, async () =>
         (await trackersOf(agent, infoHash)).some(
           ({ state, nextAt }) => state === 'working' && nextAt !== null && nextAt > killedMs + 12_000,
-        )
-          ? true
-          : undefined,
+        ),
       )
     await victim.program.stop()
     victim.restart()
@@ -61,6 +59,6 @@ test('agents find each other while any one replica is down, and leave the swarm 
   const { httpPort } = replicas[1]!
   await until('nobody is left in the swarm', AGENT_TIMEOUT_MS, async () => {
     const scraped = await fetch(`http://${HOST}:${httpPort}/scrape?${scrapeQuery([content.infoHash])}`)
-    return /8:completei0e.*10:incompletei0e/s.test(await scraped.text()) || undefined
+    return /8:completei0e.*10:incompletei0e/s.test(await scraped.text())
   })
 })

@@ -131,7 +131,7 @@ class ClusterRun {
     for (const { seeder, content } of this.swarms)
       await until(`${seeder.name} seeds`, SEED_MS, async () => {
         const counts = await scrape(leader, UDP_PORT, content.infoHash)
-        return counts !== undefined && counts.seeders > 0 ? true : undefined
+        return counts !== undefined && counts.seeders > 0
       })
   }
 
@@ -175,8 +175,10 @@ class ClusterRun {
     const { replicas } = this
     for (const each of replicas.all) replicas.fill(each, true)
     const { address } = this.first!.seat
-    await until('a new peer is refused', FULL_MS * 10, async () =>
-      (await probeAnnounce(address)) !== 'stored' ? true : undefined,
+    await until(
+      'a new peer is refused',
+      FULL_MS * 10,
+      async () => (await probeAnnounce(address)) !== 'stored',
     )
     const free = sleep(FULL_MS).then(() => {
       for (const each of replicas.all) replicas.fill(each, false)
@@ -233,7 +235,7 @@ class ClusterRun {
           const path = join(to, name)
           await until(`${client.name} downloads from ${swarm.seeder.name}`, DOWNLOAD_MS, async () => {
             if (!existsSync(path) || statSync(path).size !== bytes) return undefined
-            return (await sha256Of(path)) === sha256 ? true : undefined
+            return (await sha256Of(path)) === sha256
           }).catch(async (error: Error) => {
             const known = (await this.peersOf(swarm.content)).join(', ')
             const where = `${swarm.seeder.name} seeds at ${swarm.host.address4}; the tracker knows ${known}`

@@ -110,9 +110,7 @@ const FAULTS: Record<string, Fault> = {
     begin: async ({ at, hashes }) => waitForOutcome(at(), 'refused', hashes[0]),
     async end({ at, folder, hashes }) {
       writeFileSync(denyList(folder), '# nobody\n')
-      await until('the torrents are allowed', READY_MS, async () =>
-        (await isAllowed(at(), hashes[0]!)) ? true : undefined,
-      )
+      await until('the torrents are allowed', READY_MS, () => isAllowed(at(), hashes[0]!))
     },
   },
   'refused address': {
@@ -177,7 +175,7 @@ async function waitForOutcome({ seat }: Replica, expected: ProbeResult, hash?: s
   let last: ProbeResult | undefined
   await until(`the tracker at ${seat.address} answers "${expected}"`, READY_MS, async () => {
     last = await probeAnnounce(seat.address, bytes)
-    return last === expected ? true : undefined
+    return last === expected
   }).catch((error: Error) => {
     throw new Error(`${error.message}, but "${last}"`)
   })

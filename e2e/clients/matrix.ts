@@ -284,7 +284,7 @@ class MatrixRun {
       }
       await sleep(POLL_MS)
       const counts = await scrape(address, UDP_PORT, infoHash)
-      return counts !== undefined && counts.leechers > 0 ? true : undefined
+      return counts !== undefined && counts.leechers > 0
     })
   }
 

@@ -137,8 +137,10 @@ class PasskeyRun {
     const before = await this.refusals()
     const torrent = this.torrent(swarm, 'without', `${this.urlOf(seeder)}/announce`)
     const program = this.crew.start(seeder, places[0], torrent, from, true)
-    await this.until(`${seeder.name} is refused without a passkey`, program, async () =>
-      (await this.refusals()) > before ? true : undefined,
+    await this.until(
+      `${seeder.name} is refused without a passkey`,
+      program,
+      async () => (await this.refusals()) > before,
     )
     const peers = await this.peers(content)
     await program.stop()
@@ -152,8 +154,10 @@ class PasskeyRun {
     const url = byUdp ? `/announce?t=${own}` : `/t/${own}/announce`
     const first = this.torrent(swarm, 'seeder', `${this.urlOf(seeder)}${url}`)
     const program = this.crew.start(seeder, places[0], first, from, true)
-    await this.until(`${seeder.name} seeds with its passkey`, program, async () =>
-      (await this.peers(content)) === 1 ? true : undefined,
+    await this.until(
+      `${seeder.name} seeds with its passkey`,
+      program,
+      async () => (await this.peers(content)) === 1,
     )
     const to = join(this.options.folder, `to-${leecher.name}`)
     mkdirSync(to)
@@ -208,8 +212,10 @@ class PasskeyRun {
       return reply.kind === 'failure' ? reply.reason : ''
     }
     for (const replica of this.replicas.all)
-      await until(`${replica.name} takes the passkey`, REVOKED_MS, async () =>
-        (await announce(replica)) === '' ? true : undefined,
+      await until(
+        `${replica.name} takes the passkey`,
+        REVOKED_MS,
+        async () => (await announce(replica)) === '',
       )
     const leader = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
     const startMs = performance.now()

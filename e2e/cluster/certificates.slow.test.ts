@@ -49,7 +49,7 @@ test('switches replicas to certificates, to another CA and back to the network k
   const waitUntilServing = () =>
     until('all replicas serve one leader', TIMEOUT_MS, async () => {
       assertNoneExited(replicas)
-      return (await serving(replicas)) || undefined
+      return await serving(replicas)
     })
   /** Returns how each replica reports being connected to each other replica. */
   const connectionDetails = async (): Promise<string[]> => {
@@ -57,10 +57,8 @@ test('switches replicas to certificates, to another CA and back to the network k
     return all.flatMap((status) => (status?.raft?.members ?? []).filter((m) => m.self !== true).map(detail))
   }
   const waitForConnections = (expected: string) =>
-    until(
-      `all are ${expected}`,
-      TIMEOUT_MS,
-      async () => (await connectionDetails()).every((each) => each === expected) || undefined,
+    until(`all are ${expected}`, TIMEOUT_MS, async () =>
+      (await connectionDetails()).every((each) => each === expected),
     )
 
   /** Drains, stops and restarts each replica in turn with these flags. The leader goes last. */
@@ -127,7 +125,7 @@ test('switches replicas to certificates, to another CA and back to the network k
 const waitForReloads = (folder: string, changes: number): Promise<unknown> =>
   until(`change ${changes} is in force`, TIMEOUT_MS, () => {
     const read = NAMES.map((name) => readFileSync(join(folder, `${name}.log`), 'utf8'))
-    return read.every((log) => log.split('replica TLS certificate reloaded').length > changes) || undefined
+    return read.every((log) => log.split('replica TLS certificate reloaded').length > changes)
   })
 
 const detail = (member: { readonly connectionDetail?: string }): string => member.connectionDetail ?? ''

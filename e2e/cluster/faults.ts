@@ -163,7 +163,7 @@ export async function memberReady(
       ({ id, lag, self }) => id !== notId && (self === true || Number(lag ?? 0) < 100),
     )
     const old = entries.some(({ id }) => id === notId)
-    return fresh && !old ? true : undefined
+    return fresh && !old
   })
 }
 

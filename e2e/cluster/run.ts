@@ -203,7 +203,7 @@ async function healed(replicas: Replicas, client: ClusterClient): Promise<void> 
   await until('all replicas answer again', HEAL_MS, async () => {
     assertNoneExited(replicas)
     const answered = replicas.all.every(({ name }) => client.heardOf(name).lastMs > since)
-    return answered && (await serving(replicas)) ? true : undefined
+    return answered && (await serving(replicas))
   }).catch(async (error: Error) => {
     const states = await Promise.all(
       replicas.all.map(async (replica) => {

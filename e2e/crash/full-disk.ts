@@ -57,8 +57,10 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
     if (typeof refresh !== 'object') throw new Error(`a refresh on a full disk got ${refresh ?? 'nothing'}`)
     seen.push('refreshes are still answered')
     rmSync(ballast)
-    await until('joins are answered again when space is back', HEAL_MS, async () =>
-      typeof (await joinOne()) === 'object' ? true : undefined,
+    await until(
+      'joins are answered again when space is back',
+      HEAL_MS,
+      async () => typeof (await joinOne()) === 'object',
     )
     seen.push('space is back: joins are answered again')
     tracker.program.kill('SIGKILL')

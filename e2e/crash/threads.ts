@@ -105,13 +105,13 @@ async function attach(url: string): Promise<{
     if (message.id === 1) enabled = true
   }
   send('NodeWorker.enable', { waitForDebuggerOnStart: false })
-  await until('the inspector lists threads', ATTACH_MS, () => (enabled && list.length > 0 ? true : undefined))
+  await until('the inspector lists threads', ATTACH_MS, () => enabled && list.length > 0)
   return {
     list,
     run: async (sessionId, code) => {
       const inner = { id: 1, method: 'Runtime.evaluate', params: { expression: code } }
       send('NodeWorker.sendMessageToWorker', { sessionId, message: JSON.stringify(inner) })
-      await until('the thread is gone', END_MS, () => (gone.has(sessionId) ? true : undefined))
+      await until('the thread is gone', END_MS, () => gone.has(sessionId))
     },
     close: () => socket.close(),
   }

@@ -11,7 +11,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { logTail, type Program, runProgram, startProgram } from '@skep/testing/harness/processes.ts'
+import {
+  type Flags,
+  logTail,
+  type Program,
+  runProgram,
+  startProgram,
+  toFlags,
+} from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { type KubeTools, needKubeTools } from '@skep/testing/tools/kube.ts'
 import { serversFolder } from '../kube/cluster/servers.ts'
@@ -47,28 +54,31 @@ export async function startApiServer(): Promise<ApiServer> {
   const [client, peer, secure] = (await freePorts(3)) as [number, number, number]
   await certificates(folder)
   const url = (port: number): string => `http://127.0.0.1:${port}`
+  const start = (program: string, flags: Flags): Program =>
+    startProgram([join(bin, program), ...toFlags(flags)], { log: join(folder, 'log') })
   const programs = [
-    start(folder, join(bin, 'etcd'), [
-      ...['--data-dir', join(folder, 'etcd'), '--logger', 'zap', '--log-level', 'warn'],
-      ...['--listen-client-urls', url(client), '--advertise-client-urls', url(client)],
-      ...['--listen-peer-urls', url(peer), '--initial-advertise-peer-urls', url(peer)],
-      ...['--initial-cluster', `default=${url(peer)}`],
-    ]),
-    start(folder, join(bin, 'kube-apiserver'), [
-      ...[
-        '--etcd-servers',
-        url(client),
-        '--secure-port',
-        String(secure),
-        '--cert-dir',
-        join(folder, 'certs'),
-      ],
-      ...['--bind-address', '127.0.0.1', '--advertise-address', '127.0.0.1', '--authorization-mode', 'RBAC'],
-      ...['--service-cluster-ip-range', '10.97.0.0/16', '--client-ca-file', join(folder, 'ca.crt')],
-      ...['--service-account-issuer', 'https://test.example', '--v', '0'],
-      ...['--service-account-key-file', join(folder, 'sa.pub')],
-      ...['--service-account-signing-key-file', join(folder, 'sa.key')],
-    ]),
+    start('etcd', {
+      'data-dir': join(folder, 'etcd'),
+      'log-level': 'warn',
+      'listen-client-urls': url(client),
+      'advertise-client-urls': url(client),
+      'listen-peer-urls': url(peer),
+      'initial-advertise-peer-urls': url(peer),
+      'initial-cluster': `default=${url(peer)}`,
+    }),
+    start('kube-apiserver', {
+      'etcd-servers': url(client),
+      'secure-port': secure,
+      'cert-dir': join(folder, 'certs'),
+      'bind-address': '127.0.0.1',
+      'advertise-address': '127.0.0.1',
+      'authorization-mode': 'RBAC',
+      'service-cluster-ip-range': '10.97.0.0/16',
+      'client-ca-file': join(folder, 'ca.crt'),
+      'service-account-issuer': 'https://test.example',
+      'service-account-key-file': join(folder, 'sa.pub'),
+      'service-account-signing-key-file': join(folder, 'sa.key'),
+    }),
   ]
   const stop = (): void => {
     for (const program of programs) program.kill('SIGKILL')
@@ -94,7 +104,7 @@ export async function startApiServer(): Promise<ApiServer> {
   try {
     await until('the API server is ready', START_MS, async () => {
       for (const program of programs) if (!program.alive()) throw new Error(logTail(program.log, 20))
-      return (await kubectl(['get', '--raw', '/readyz'])).code === 0 ? true : undefined
+      return (await kubectl(['get', '--raw', '/readyz'])).code === 0
     })
   } catch (error) {
     stop()
@@ -103,31 +113,16 @@ export async function startApiServer(): Promise<ApiServer> {
   return { kubeconfig, tools, ask, kubectl, stop }
 }
 
-const start = (folder: string, program: string, args: readonly string[]): Program =>
-  startProgram([program, ...args], { log: join(folder, 'log') })
-
 async function certificates(folder: string): Promise<void> {
-  const openssl = (...args: string[]): Promise<unknown> => run('openssl', args, { cwd: folder })
-  const key = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes']
-  await openssl(
-    'req',
-    '-x509',
-    ...key,
-    '-days',
-    '2',
-    '-subj',
-    '/CN=ca',
-    '-keyout',
-    'ca.key',
-    '-out',
-    'ca.crt',
-  )
-  await openssl('genrsa', '-out', 'sa.key', '2048')
-  await openssl('rsa', '-in', 'sa.key', '-pubout', '-out', 'sa.pub')
-  const subject = ['-subj', '/O=system:masters/CN=admin']
-  await openssl('req', '-new', ...key, ...subject, '-keyout', 'admin.key', '-out', 'admin.csr')
-  const signer = ['-CA', 'ca.crt', '-CAkey', 'ca.key', '-CAcreateserial', '-days', '2']
-  await openssl('x509', '-req', '-in', 'admin.csr', ...signer, '-out', 'admin.crt')
+  const key = '-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+  for (const args of [
+    `req -x509 ${key} -days 2 -subj /CN=ca -keyout ca.key -out ca.crt`,
+    'genrsa -out sa.key 2048',
+    'rsa -in sa.key -pubout -out sa.pub',
+    `req -new ${key} -subj /O=system:masters/CN=admin -keyout admin.key -out admin.csr`,
+    'x509 -req -in admin.csr -CA ca.crt -CAkey ca.key -CAcreateserial -days 2 -out admin.crt',
+  ])
+    await run('openssl', args.split(' '), { cwd: folder })
 }
 
 function writeConfig(folder: string, port: number): string {

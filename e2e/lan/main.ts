@@ -174,7 +174,7 @@ async function waitForResponse(asker: GroupClientProcess, accept: (by: string) =
   await until('an answer again', TIMEOUT_MS, async () => {
     const report = await reportOf(asker)
     silenceMs = Math.max(silenceMs, report.silenceMs)
-    return Object.keys(report.by).some(accept) ? true : undefined
+    return Object.keys(report.by).some(accept)
   })
   return silenceMs
 }
@@ -221,7 +221,7 @@ async function leaderKilled(lan: Lan): Promise<string> {
   const leader = await lan.leader()
   const measurement = await lan.disturbed(() => lan.replicas.kill(leader), isNotFrom(leader))
   await until('its sidecar says so', TIMEOUT_MS, async () =>
-    (await lan.ready(leader.seat.host)).includes('no response from --replica') ? true : undefined,
+    (await lan.ready(leader.seat.host)).includes('no response from --replica'),
   )
   lan.replicas.restart(leader)
   await lan.quiet()
@@ -236,7 +236,7 @@ async function leadershipMoved(lan: Lan): Promise<string> {
     lan.sidecarOf(other.name).kill('SIGSTOP')
     await sleep(QUIET_MS)
     await lan.replicas.control(leader, 'TransferLeadership', { member: other.name })
-    await until('it leads', TIMEOUT_MS, async () => ((await lan.leader()) === other ? true : undefined))
+    await until('it leads', TIMEOUT_MS, async () => (await lan.leader()) === other)
     await sleep(LEADER_WARMUP_MS)
     lan.sidecarOf(other.name).kill('SIGCONT')
   }
@@ -266,9 +266,7 @@ async function interfaceVanished(lan: Lan): Promise<string> {
   const { host } = leader.seat
   const measurement = await lan.disturbed(() => unplug(host), isNotFrom(leader))
   plug(host)
-  await until('the sidecar is back', TIMEOUT_MS, async () =>
-    (await lan.ready(host)) === 'ok' ? true : undefined,
-  )
+  await until('the sidecar is back', TIMEOUT_MS, async () => (await lan.ready(host)) === 'ok')
   await lan.quiet()
   return measurement
 }
@@ -293,13 +291,13 @@ async function wrongKeyRejected(lan: Lan): Promise<undefined> {
   lan.startStranger(keyFile, `${first!.seat.address}:5560`)
   lan.startSidecar('stranger', stranger, keyFile)
   await until('the stranger is refused', TIMEOUT_MS, async () =>
-    (await lan.ready(stranger)).includes('not a cluster member') ? true : undefined,
+    (await lan.ready(stranger)).includes('not a cluster member'),
   )
   await lan.sidecarOf('stranger').stop()
   // A sidecar with the wrong key is also rejected when it is pointed at a cluster member.
   lan.startSidecar('stranger', stranger, keyFile, first!.seat.address)
   await until('the sidecar is refused', TIMEOUT_MS, async () =>
-    (await lan.ready(stranger)).includes('different network key') ? true : undefined,
+    (await lan.ready(stranger)).includes('different network key'),
   )
   await lan.quiet()
   const { found } = lan.discover()

@@ -167,7 +167,7 @@ class Upgrade {
   private async waitForClusterVersion(level: number): Promise<void> {
     await until(`level ${level} everywhere`, HEAL_MS, async () => {
       const all = await Promise.all(this.replicas.all.map((each) => this.replicas.status(each)))
-      return all.every((status) => clusterVersionOf(status) === level) || undefined
+      return all.every((status) => clusterVersionOf(status) === level)
     })
   }
 

@@ -69,8 +69,10 @@ function steps(replicas: Replicas, packages: string, node: WebTorrentPeer, pages
         const [a, b] = await open
         const infoHash = await transfer(a!, [first, third], b!, [second], 5)
         const { address } = replicas.all[2]!.seat
-        await until('two seeders by UDP', 10_000, async () =>
-          (await scrape(address, 6969, Buffer.from(infoHash, 'hex')))?.seeders === 2 ? true : undefined,
+        await until(
+          'two seeders by UDP',
+          10_000,
+          async () => (await scrape(address, 6969, Buffer.from(infoHash, 'hex')))?.seeders === 2,
         )
       },
     },

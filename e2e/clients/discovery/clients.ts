@@ -98,7 +98,7 @@ async function runPair(
       const counts = await scrape(address4, 6969, content.infoHash)
       // BEP 14 does not carry completion state, so such a seeder is counted as a leecher.
       const count = seeder.way === 'bep14' ? counts?.leechers : counts?.seeders
-      return count !== undefined && count > 0 ? true : undefined
+      return count !== undefined && count > 0
     })
     await start(leecher, false)
     await until(`${leecher.client.name} downloads`, DOWNLOAD_MS, () => hasContent(join(to, name), content))

@@ -34,7 +34,7 @@ export async function testDnsSd(lan: LanCluster, host: Host, folder: string): Pr
   }
   const waitForReplicas = (names: readonly string[]): Promise<true> =>
     until(`avahi finds ${names.join(' and ')}, and no other`, FOUND_MS, () =>
-      [SKEP, TRACKER].every((type) => seen(type).join() === names.join()) ? true : undefined,
+      [SKEP, TRACKER].every((type) => seen(type).join() === names.join()),
     )
   const all = lan.replicas.map(({ name }) => name)
   // Stop a follower's sidecar, because concurrent tests depend on the leader's.
@@ -45,8 +45,10 @@ export async function testDnsSd(lan: LanCluster, host: Host, folder: string): Pr
   )
   try {
     await waitForReplicas(all)
-    await until('avahi beside a sidecar finds both, too', FOUND_MS, () =>
-      seen(SKEP, beside).join() === all.join() ? true : undefined,
+    await until(
+      'avahi beside a sidecar finds both, too',
+      FOUND_MS,
+      () => seen(SKEP, beside).join() === all.join(),
     )
     // Use only the mDNS group, as on a switch that filters other multicast groups.
     const found = await until('skep discover finds both by DNS-SD', FOUND_MS, () => {

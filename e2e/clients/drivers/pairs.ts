@@ -128,7 +128,7 @@ export async function runPair(
     await until(`${run.seeder.name} announces itself as a seeder`, SEED_MS, async () => {
       if (seeder.ended() !== undefined) throw new Error(`${run.seeder.name} ended: ${seeder.ended()}`)
       const counts = await scrape('127.0.0.1', UDP_PORT, content.infoHash)
-      return counts !== undefined && counts.seeders > 0 ? true : undefined
+      return counts !== undefined && counts.seeders > 0
     })
     const leecher = start(run.leecher, 'leecher')
     await until(`${run.leecher.name} downloads`, DOWNLOAD_MS, async () => {

@@ -76,7 +76,7 @@ export const transmission: ClientDriver = {
     await until('transmission can be asked', START_TIMEOUT_MS, () =>
       rpc(instance, 'torrent-get', { fields: ['status'] }).then(
         // Until the placeholder torrent has started, transmission-cli may still exit and be restarted.
-        ({ torrents }) => (torrents as { status: number }[])[0]?.status === DOWNLOADING || undefined,
+        ({ torrents }) => (torrents as { status: number }[])[0]?.status === DOWNLOADING,
         () => undefined,
       ),
     )

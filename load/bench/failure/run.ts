@@ -96,7 +96,7 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
     const healed = async (): Promise<void> => {
       await until('all replicas answer', HEAL_MS, async () => {
         assertNoneExited(replicas)
-        return ((await serving(replicas)) && ready.size === hosts.length) || undefined
+        return (await serving(replicas)) && ready.size === hosts.length
       })
     }
     await healed()
