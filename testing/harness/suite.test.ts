@@ -6,7 +6,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { runProgram } from './processes.ts'
-import { runSuite, someOf, suiteCommand } from './suite.ts'
 
 const SOURCE = `
 import { runSuite, someOf, suiteCommand } from '${import.meta.resolve('./suite.ts')}'
