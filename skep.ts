@@ -93,25 +93,37 @@ async function bench(args: string[]): Promise<number> {
 async function completions(args: string[]): Promise<number> {
   const { completionCommand } = await import('./cli/options/completion.ts')
   const { TABLE } = await import('./tracker/config/table.ts')
-  const { CALL_WORDS } = await import('./tracker/commands/ctl/main.ts')
+  const { CTL_COMPLETIONS } = await import('./tracker/commands/ctl/main.ts')
   const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')
   const { AGENT_FLAGS } = await import('./agent/options.ts')
-  const { PUBLISH_WORDS } = await import('./tracker/commands/publish.ts')
+  const { PUBLISH_COMPLETIONS } = await import('./tracker/commands/publish.ts')
   const { startFlags } = await import('./tracker/server/launcher/flags.ts')
-  const { SWARMS_WORDS } = await import('./tracker/commands/swarms/main.ts')
-  const { DISCOVER_WORDS, MULTICAST_WORDS } = await import('./tracker/multicast/common/options.ts')
+  const { SWARMS_COMPLETIONS } = await import('./tracker/commands/swarms/main.ts')
+  const { DISCOVER_COMPLETIONS, MULTICAST_COMPLETIONS } = await import(
+    './tracker/multicast/common/options.ts'
+  )
   return await completionCommand(args, {
     commands: COMMANDS.map(([name, note]) => [name, note]),
     ...{ commandsWithOptions: ['start', 'tracker'], table: TABLE, extraFlags: { start: startFlags() } },
     subcommands: {
-      ...{ ctl: CALL_WORDS, bench: ['udp', 'bridge'], publish: PUBLISH_WORDS, swarms: SWARMS_WORDS },
-      ...{ agent: [...AGENT_WORDS, ...AGENT_FLAGS], multicast: MULTICAST_WORDS, discover: DISCOVER_WORDS },
+      ...{
+        ctl: CTL_COMPLETIONS,
+        bench: ['udp', 'bridge'],
+        publish: PUBLISH_COMPLETIONS,
+        swarms: SWARMS_COMPLETIONS,
+      },
+      ...{
+        agent: [...AGENT_WORDS, ...AGENT_FLAGS],
+        multicast: MULTICAST_COMPLETIONS,
+        discover: DISCOVER_COMPLETIONS,
+      },
     },
   })
 }
 
 async function run(args: string[]): Promise<number> {
-  if (process.env.XDP_USER) (await import('./tracker/frontend/udp/xdp/capabilities.ts')).switchUser(args[0] === 'tracker')
+  if (process.env.XDP_USER)
+    (await import('./tracker/frontend/udp/xdp/capabilities.ts')).switchUser(args[0] === 'tracker')
   const { version } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
   if (args[1] === '--version' || args[1] === '-V') args = ['--version']
   const program = newCommand('skep', 'A BitTorrent tracker cluster that survives losing a machine.')

@@ -1,8 +1,8 @@
 // Formats torrents, files and peers for the terminal. Lines are aligned and truncated to the terminal width,
 // and untrusted names are sanitized.
 
-import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import { showMilliseconds } from '@skep/cli/options/values.ts'
+import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import type {
   AgentRow,
   Details,
@@ -88,7 +88,8 @@ export function torrentTable(torrents: readonly TorrentRow[], columns: number): 
 /** Returns a one-line summary of the agent's totals. */
 export function agentLine({ agent, torrents }: Listed): string {
   const { name, downBytesPerSecond, upBytesPerSecond, freeBytes, alternative, downLimit, upLimit } = agent
-  const limit = (bytesPerSecond: number | null): string => (bytesPerSecond === null ? '' : ` (limit ${rate(bytesPerSecond)})`)
+  const limit = (bytesPerSecond: number | null): string =>
+    bytesPerSecond === null ? '' : ` (limit ${rate(bytesPerSecond)})`
   return [
     `${sanitizeForTerminal(name) || 'agent'}: ${counted(torrents.length, 'torrent')}`,
     `down ${rate(downBytesPerSecond)}${limit(downLimit)}, up ${rate(upBytesPerSecond)}${limit(upLimit)}`,
@@ -173,18 +174,18 @@ const peerLine = ({ peer, name, client, progress, priority, ...peerRow }: PeerRo
 const EVENT_LABELS: Readonly<Record<LogRow['kind'], string>> = {
   started: 'started',
   paused: 'paused',
-  onMetadata: 'metadata received',
+  metadata: 'metadata received',
   complete: 'complete',
   failed: 'failed:',
   moved: 'moved to',
   conflict: 'name conflict:',
-  disk: 'disk error:',
-  ready: 'disk available again',
-  wrong: 'a piece failed the hash check and will be downloaded again',
+  'disk-error': 'disk error:',
+  'disk-ready': 'disk available again',
+  'hash-failed': 'a piece failed the hash check and will be downloaded again',
   banned: 'peer banned:',
-  answers: 'tracker working:',
-  silent: 'tracker error:',
-  source: 'cannot get the .torrent file of the magnet link:',
+  'tracker-working': 'tracker working:',
+  'tracker-error': 'tracker error:',
+  'source-error': 'cannot get the .torrent file of the magnet link:',
 }
 
 const logLine = ({ at, kind, detail }: LogRow): string =>

@@ -10,10 +10,10 @@ import { setImmediate } from 'node:timers/promises'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
 import { EXTENDED, encodePex } from '@skep/wire/bittorrent/extensions.ts'
-import { Disk } from '../storage/io/disk.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
-import { openPeerManager, type PeerManager, type PeerManagerOptions } from './peer-manager.ts'
 import { hash } from '../storage/hashing/hash.ts'
+import { Disk } from '../storage/io/disk.ts'
+import { openPeerManager, type PeerManager, type PeerManagerOptions } from './peer-manager.ts'
 
 const PIECE_BYTES = 256 * 1024
 
@@ -53,13 +53,24 @@ test('downloads from a seeder, and then from the peer that just finished', async
   const [seeder, first, second] = [await agent(t), await agent(t), await agent(t)]
   const source = await folder(t)
   await writeFile(join(source, 'file'), data)
-  await seeder.open({ infoHashes, contents, folder: source, published: true, events: { onComplete: () => {} } })
+  await seeder.open({
+    infoHashes,
+    contents,
+    folder: source,
+    published: true,
+    events: { onComplete: () => {} },
+  })
 
   let from = seeder
   for (const leecher of [first, second]) {
     const dirA = await folder(t)
     const complete = Promise.withResolvers<void>()
-    const run = await leecher.open({ infoHashes, contents, folder: dirA, events: { onComplete: complete.resolve } })
+    const run = await leecher.open({
+      infoHashes,
+      contents,
+      folder: dirA,
+      events: { onComplete: complete.resolve },
+    })
     run.addCandidates('manual', [{ address: '127.0.0.1', port: from.port }])
     await complete.promise
     assert.ok((await readFile(join(dirA, 'file'))).equals(data))
@@ -84,7 +95,12 @@ for (const encryption of ['prefer', 'require'] as const)
       published: true,
       events: { onComplete() {} },
     })
-    const to = await leecher.open({ infoHashes, contents, folder: dirA, events: { onComplete: complete.resolve } })
+    const to = await leecher.open({
+      infoHashes,
+      contents,
+      folder: dirA,
+      events: { onComplete: complete.resolve },
+    })
     to.addCandidates('manual', [{ address: '127.0.0.1', port: seeder.port }])
     while (from.connections.size === 0) await setImmediate()
     const [{ transport }] = [...from.connections.values()] as [PeerConnection]
@@ -147,8 +163,13 @@ test('ignores local and private addresses in PEX messages from Internet peers', 
   const contents = contentsOf(randomBytes(100))
   const peers = await agent(t)
   const events = { onComplete() {} }
-  const run = await peers.open({ infoHashes: [contents.infoHashV1!], contents, folder: await folder(t), events })
-  const announcedPieces = t.mock.method(run, 'hear', () => {})
+  const run = await peers.open({
+    infoHashes: [contents.infoHashV1!],
+    contents,
+    folder: await folder(t),
+    events,
+  })
+  const announcedPieces = t.mock.method(run, 'handleEvent', () => {})
   const addresses = ['127.0.0.1', '169.254.0.9', '192.168.5.9', '::1', '30.0.0.2']
   const added = addresses.map((address) => ({ address, port: 6881, seeder: false }))
   for (const address of ['30.0.0.1', '192.168.5.1']) {

@@ -2,28 +2,28 @@
 // state machine, which makes all decisions. This module carries out its effects: messages, disk I/O and
 // connections. Events are never processed reentrantly.
 
-import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { LogRow } from '@skep/wire/agent/control.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { decodeMetadata, EXTENDED, encodePex } from '@skep/wire/bittorrent/extensions.ts'
 import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
-import { openStore, type Store, type StoreEvents, type StoreOptions } from '../storage/store.ts'
 import { mayReferTo } from '../discovery/address-policy.ts'
-import { HashExchange, truncateLeafHashes } from './hash-requests.ts'
-import type { MetadataDownload } from './metadata-loop.ts'
 import { sendExtendedHandshake, sendMetadataPiece } from '../peer/extensions.ts'
-import type { PeerLimiters, PeerConnection, PeerOwner } from '../peer/peer-connection.ts'
-import { RateLimiter, Bucket } from '../peer/rate-limit.ts'
+import type { PeerConnection, PeerLimiters, PeerOwner } from '../peer/peer-connection.ts'
+import { Bucket, RateLimiter } from '../peer/rate-limit.ts'
 import { hash } from '../storage/hashing/hash.ts'
-import { Swarm, type SwarmResources } from './peer-set.ts'
+import { openStore, type Store, type StoreEvents, type StoreOptions } from '../storage/store.ts'
 import { admits } from '../torrent/admission.ts'
+import { transferPeers } from '../torrent/metadata-handoff.ts'
 import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Candidate, Effects, PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
-import { transferPeers } from '../torrent/metadata-handoff.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
-import { expects, step } from '../torrent/step.ts'
 import { newTorrent, type Torrent } from '../torrent/state/torrent.ts'
+import { expects, step } from '../torrent/step.ts'
 import { WebSeeds, type WebSeedsOptions } from '../web-seeds/web-seeds.ts'
+import { HashExchange, truncateLeafHashes } from './hash-requests.ts'
+import type { MetadataDownload } from './metadata-loop.ts'
+import { Swarm, type SwarmResources } from './peer-set.ts'
 
 /** Rates in bytes per second. Null means unlimited. */
 export type RateLimits = { readonly down: number | null; readonly up: number | null }
@@ -245,7 +245,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
     const buckets = this.addressBuckets.get(address)
     const others = [...this.connections.values()].filter((other) => other !== connection)
     const shared = others.some(({ transport }) => transport.address === address)
-    if (!shared && buckets !== undefined && !buckets.down.limited && !buckets.up.limited) this.addressBuckets.delete(address)
+    if (!shared && buckets !== undefined && !buckets.down.limited && !buckets.up.limited)
+      this.addressBuckets.delete(address)
     super.closed(connection)
   }
 
@@ -350,8 +351,12 @@ export class TorrentRun extends Swarm implements PeerOwner {
         const number = connection?.extendedHandshake?.pex ?? 0
         if (connection === undefined || number <= 0) return
         // Do not disclose local network addresses to Internet peers.
-        const isAllowed = ({ address }: Candidate): boolean => mayReferTo(connection.transport.address, address)
-        connection.sendLongMessage(MESSAGE.extended, encodePex(number, added.filter(isAllowed), dropped.filter(isAllowed)))
+        const isAllowed = ({ address }: Candidate): boolean =>
+          mayReferTo(connection.transport.address, address)
+        connection.sendLongMessage(
+          MESSAGE.extended,
+          encodePex(number, added.filter(isAllowed), dropped.filter(isAllowed)),
+        )
       },
       onCorruptPiece: (from, piece) => this.webSeeds?.onCorruptPiece(from, piece),
       disconnect: (to, reason) => this.disconnectPeer(peer(to), reason),
@@ -368,7 +373,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
   private greet(to: PeerConnection): void {
     const { have, havePieces } = this.torrent
     const all = havePieces === this.contents.piecesCount
-    if (to.handshake.fast && (all || havePieces === 0)) to.sendMessage(all ? MESSAGE.haveAll : MESSAGE.haveNone)
+    if (to.handshake.fast && (all || havePieces === 0))
+      to.sendMessage(all ? MESSAGE.haveAll : MESSAGE.haveNone)
     else if (havePieces > 0) to.sendLongMessage(MESSAGE.bitfield, have)
     sendExtendedHandshake(to, this.resources.self, this.contents, this.torrent.complete)
     this.hashExchange?.sendRequests(performance.now())
@@ -400,12 +406,13 @@ export async function openRun(options: RunOptions, resources: SwarmResources): P
     loaded: (piece) => run?.loaded(piece),
     onPieceLost(piece, reason) {
       // A published file is never repaired, so its pieces are not requested.
-      if (options.published) handleEvent({ kind: 'disk-failed', reason: `cannot read a published file: ${reason}` })
+      if (options.published)
+        handleEvent({ kind: 'disk-failed', reason: `cannot read a published file: ${reason}` })
       handleEvent({ kind: 'lost', piece })
       run?.lost(piece)
     },
     failed(reason) {
-      options.events.logEvent?.('disk', reason)
+      options.events.logEvent?.('disk-error', reason)
       handleEvent({ kind: 'disk-failed', reason })
     },
     onDiskReady() {

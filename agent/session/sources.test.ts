@@ -13,9 +13,9 @@ import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import type { AgentClient } from '../commands/connection.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
+import { hash } from '../storage/hashing/hash.ts'
 import { agent, folder, seeding, until } from '../whole.case.ts'
 import { findSource, peersOf, readTorrent } from './sources.ts'
-import { hash } from '../storage/hashing/hash.ts'
 
 const DATA = randomBytes(1000)
 
@@ -101,7 +101,11 @@ test('publishing the files of a waiting magnet link seeds them', async (t) => {
   await writeFile(path, DATA)
   const { infoHash, magnet } = await link.request({ command: 'publish', path })
   await link.request({ command: 'remove', torrents: [infoHash] })
-  await link.request({ command: 'add', source: { kind: 'magnet', magnet }, folder: join(baseDir, 'files/other') })
+  await link.request({
+    command: 'add',
+    source: { kind: 'magnet', magnet },
+    folder: join(baseDir, 'files/other'),
+  })
   await link.request({ command: 'publish', path })
   assert.equal((await rows(link))[0]!.state, 'seeding')
 })
@@ -126,7 +130,7 @@ test('xs supplies the metadata; a forbidden address and a wrong file are reporte
   await addLink(link, `${magnet}&xs=${forbidden}/a&xs=${origin}/b&xs=${origin}/a`)
   await until(link, ({ name }) => name === 'film')
   const { log } = await link.request({ command: 'show', torrent: infoHash, parts: ['log'] })
-  const errors = log!.filter(({ kind }) => kind === 'source').map(({ detail }) => detail)
+  const errors = log!.filter(({ kind }) => kind === 'source-error').map(({ detail }) => detail)
   assert.match(errors.join('\n'), /is a loopback address.*\n.*not the .torrent file of this link$/)
 })
 
@@ -167,7 +171,11 @@ test('a URL can redirect to a magnet link', async (t) => {
     const location = url === '/get' ? '/next' : `${magnet}&dn=film&x.pe=127.0.0.1:1&x.pe=224.0.0.1:1`
     response.writeHead(302, { location }).end()
   })
-  const found = await findSource({ kind: 'url', url: `${origin}/get` }, (url) => newAddressPolicy([url]), 'Skep/1')
+  const found = await findSource(
+    { kind: 'url', url: `${origin}/get` },
+    (url) => newAddressPolicy([url]),
+    'Skep/1',
+  )
   assert.deepEqual([found.infoHashV1!.toHex(), found.name], [infoHash, 'film'])
   assert.deepEqual(peersOf(found.link), [{ address: '127.0.0.1', port: 1 }])
 })

@@ -1,7 +1,6 @@
 // Builds the read-only views of a torrent and its files, peers, pieces and trackers, as defined in
 // wire/agent/control.ts.
 
-import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type {
   FileRow,
   KeptFile,
@@ -12,15 +11,16 @@ import type {
   TorrentState,
   TrackerRow,
 } from '@skep/wire/agent/control.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { displayName } from '@skep/wire/bittorrent/magnet.ts'
 import type { TrackerView } from '../discovery/trackers/trackers.ts'
-import type { TorrentRecord } from './state/state-store.ts'
-import type { PeerConnection } from '../peer/peer-connection.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
+import type { PeerConnection } from '../peer/peer-connection.ts'
 import type { Peer } from '../torrent/state/peer.ts'
 import { priorityOfPieces } from '../torrent/state/priorities.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
 import { visibleFiles, wantedBytes, wantedFiles } from './state/priorities.ts'
+import type { TorrentRecord } from './state/state-store.ts'
 
 /** Maximum number of partial pieces listed in a piece map. */
 const MAX_PARTIAL_PIECES = 1000
@@ -82,7 +82,8 @@ export type TorrentRowInput = {
 }
 
 export function torrentRow(input: TorrentRowInput): TorrentRow {
-  const { record, contents, run, state, checkProgress, failure, swarm, downloadedBytes, uploadedBytes } = input
+  const { record, contents, run, state, checkProgress, failure, swarm, downloadedBytes, uploadedBytes } =
+    input
   let [down, up] = [0, 0]
   for (const { downRate, upRate } of run?.torrent.peers.values() ?? []) {
     down += downRate
@@ -91,7 +92,11 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
   const sizeBytes = contents === null ? 0 : wantedBytes(contents, record.files)
   const bytesLeft = contents === null ? 0 : Math.min(sizeBytes, missingBytes(contents, input))
   const known = run !== null || input.stoppedHave !== null
-  const progress = !known ? Number(record.completedAt !== null) : sizeBytes === 0 ? 1 : 1 - bytesLeft / sizeBytes
+  const progress = !known
+    ? Number(record.completedAt !== null)
+    : sizeBytes === 0
+      ? 1
+      : 1 - bytesLeft / sizeBytes
   const working = swarm.filter((tracker) => tracker.state === 'working')
   return {
     name: displayName(record.name),
@@ -167,13 +172,15 @@ export const peerRows = ({ torrent, connections }: TorrentRun, record: TorrentRe
   [...torrent.peers.values()].map((peer) => peerRow(peer, connections.get(peer.number), torrent, record))
 
 /**
- * Returns why a peer is unchoked, or null if it is not being served. Mirrors the logic of agent/torrent/choker.ts.
+ * Returns why a peer is unchoked, or null if it is not being served. Mirrors the logic of
+ * agent/torrent/choker.ts.
  */
 function unchokeReason(peer: Peer, { peers, settings, optimistic }: Torrent): PeerRow['unchokeReason'] {
   if (!peer.peerInterested || peer.amChoking) return null
   if (peer.rank === 'pinned' || peer.rank === 'boosted') return peer.rank
   let interestedCount = 0
-  for (const { peerInterested, rank } of peers.values()) if (peerInterested && rank !== 'pinned') interestedCount++
+  for (const { peerInterested, rank } of peers.values())
+    if (peerInterested && rank !== 'pinned') interestedCount++
   if (interestedCount <= settings.uploadSlots) return 'free-slot'
   return peer.number === optimistic ? 'optimistic' : 'rate'
 }
@@ -246,7 +253,7 @@ function countPeers({ peers, picker, inFlight }: Torrent, counts: Uint8Array): n
 const STATES = {
   idle: 'waiting',
   queued: 'announcing',
-  asking: 'announcing',
+  announcing: 'announcing',
   working: 'working',
   failing: 'failing',
   unusable: 'failing',

@@ -21,8 +21,6 @@ import { DataUnavailableError } from '../storage/guard/errors.ts'
 import type { Deletion } from '../storage/ownership/remove.ts'
 import type { Candidate, Source } from '../torrent/state/events.ts'
 import type { SessionContext } from './context.ts'
-import { agentStoppingError, metadataUnknownError, notRunningError } from './state/errors.ts'
-import { EventLog } from './state/event-log.ts'
 import {
   addDhtNodes,
   announceStatsOf,
@@ -31,6 +29,9 @@ import {
   startPeerDiscovery,
   watchSwarm,
 } from './peer-sources.ts'
+import { fetchExactSource, filesOf, peersOf, type TorrentSource, torrentOf } from './sources.ts'
+import { agentStoppingError, metadataUnknownError, notRunningError } from './state/errors.ts'
+import { EventLog } from './state/event-log.ts'
 import {
   applyPeerSettings,
   applySavedSettings,
@@ -42,8 +43,8 @@ import {
   withFiles,
   withPeerSettings,
 } from './state/priorities.ts'
-import { fetchExactSource, filesOf, peersOf, type TorrentSource, torrentOf } from './sources.ts'
 import { hashesOf, type TorrentRecord, withFileUrls } from './state/state-store.ts'
+import { mediaOf } from './state/stream-reader.ts'
 import {
   countsOf,
   fileRows,
@@ -53,7 +54,6 @@ import {
   torrentRow,
   trackerRows,
 } from './status.ts'
-import { mediaOf } from './state/stream-reader.ts'
 import { fingerprintOf, type Operation, TorrentFiles } from './torrent-files.ts'
 
 type Priorities = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
@@ -83,7 +83,11 @@ export class TorrentHandle {
    * The missing or changed paths that caused `failure`. `failed` and `last` are their fingerprints at the
    * failure and at the last scan.
    */
-  private blockingPaths: { readonly paths: readonly string[]; readonly failed: string; last?: string } | null = null
+  private blockingPaths: {
+    readonly paths: readonly string[]
+    readonly failed: string
+    last?: string
+  } | null = null
   /** Another program has changed a file of the running torrent. The next `scan` restarts the torrent. */
   private filesChanged = false
   /** The error that stops the torrent, or null if there is none. */
@@ -204,7 +208,8 @@ export class TorrentHandle {
     // A file that is being restored must not be checked before it is whole.
     const isStable = fingerprint === blockingPaths.last
     blockingPaths.last = fingerprint
-    if (isStable && fingerprint !== blockingPaths.failed && this.blockingPaths === blockingPaths) this.restart()
+    if (isStable && fingerprint !== blockingPaths.failed && this.blockingPaths === blockingPaths)
+      this.restart()
     return 0
   }
 
@@ -324,7 +329,7 @@ export class TorrentHandle {
     this.magnet.addCandidates('manual', peersOf(link))
     const { addressPolicy, userAgent, exactSourceLimit: limit } = this.context
     const options = { addressPolicy, userAgent, limit, signal: this.magnet.signal }
-    void fetchExactSource(link, options, (reason) => this.eventLog.add('source', reason)).then(
+    void fetchExactSource(link, options, (reason) => this.eventLog.add('source-error', reason)).then(
       (found) => found && this.onMetadata(found),
     )
   }
@@ -488,12 +493,17 @@ export class TorrentHandle {
       overwrite: this.record.overwrite || recheck?.overwrite === true,
       filePriorities: wantedFiles(contents, this.record.files),
       pieceLayers: contents.pieceLayers,
-      webSeeds: { urls: this.record.webSeeds, addressPolicy: context.addressPolicy, userAgent: context.userAgent },
+      webSeeds: {
+        urls: this.record.webSeeds,
+        addressPolicy: context.addressPolicy,
+        userAgent: context.userAgent,
+      },
       events: this.runEvents(contents),
       onConflict: (from, to) => this.onConflict(from, to),
     })
     // A `prioritize` command may have arrived while the files were being checked.
-    if (this.record.files !== priorities) await this.run.setFilePriorities(wantedFiles(contents, this.record.files))
+    if (this.record.files !== priorities)
+      await this.run.setFilePriorities(wantedFiles(contents, this.record.files))
     // The permission covers the files that were there at the first start, and no later ones.
     if (this.record.overwrite && this.files!.ledger.placed) await this.saveInBackground({ overwrite: false })
     if (this.shouldRun) this.eventLog.add('started')
@@ -503,7 +513,7 @@ export class TorrentHandle {
     if (this.shouldRun) this.startDiscovery(contents.private)
     if (this.shouldRun) addDhtNodes(this.context, contents)
     this.run.addCandidates('manual', peersOf(this.record.link))
-    this.run.addCandidates('resume', this.record.onHandshake)
+    this.run.addCandidates('resume', this.record.met)
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     if (this.run.torrent.seeding && this.record.completedEvent === 'waiting')
       await this.saveInBackground({
@@ -525,7 +535,7 @@ export class TorrentHandle {
     this.run = null
     // Update progress and counters before closing, so that they never appear to decrease.
     this.stoppedHave = run.torrent.have
-    const saved = this.saveInBackground({ ...countsOf(this.record, run), onHandshake: peersToRemember(run) })
+    const saved = this.saveInBackground({ ...countsOf(this.record, run), met: peersToRemember(run) })
     await this.context.peers.close(run)
     await saved
   }
@@ -535,7 +545,7 @@ export class TorrentHandle {
     const { run } = this
     if (run === null || run.torrent.downBytes + run.torrent.upBytes === this.countedBytes) return
     this.countedBytes = run.torrent.downBytes + run.torrent.upBytes
-    const counted = { ...countsOf(this.record, run), onHandshake: peersToRemember(run) }
+    const counted = { ...countsOf(this.record, run), met: peersToRemember(run) }
     await this.context.recordStore.save({ ...this.record, ...counted }).catch(() => {})
   }
 
@@ -576,7 +586,10 @@ export class TorrentHandle {
 
   private applyLimits(): void {
     const { downLimit: down, upLimit } = this.record
-    const up = this.slowSeedingLimit === null ? upLimit : Math.min(upLimit ?? this.slowSeedingLimit, this.slowSeedingLimit)
+    const up =
+      this.slowSeedingLimit === null
+        ? upLimit
+        : Math.min(upLimit ?? this.slowSeedingLimit, this.slowSeedingLimit)
     this.run?.limit({ down, up })
   }
 
@@ -711,7 +724,18 @@ export class TorrentHandle {
     const swarm = this.discovery?.trackers() ?? []
     const peers = run?.torrent.peers.size ?? this.magnet?.connections.size ?? 0
     const next = torrentRow({
-      ...{ record, contents, run, stoppedHave, state, checkProgress, failure, swarm, peers, ...countsOf(record, run) },
+      ...{
+        record,
+        contents,
+        run,
+        stoppedHave,
+        state,
+        checkProgress,
+        failure,
+        swarm,
+        peers,
+        ...countsOf(record, run),
+      },
       slowed: this.slowSeedingLimit !== null,
     })
     if (row === null || Object.entries(next).some(([key, value]) => row[key as keyof TorrentRow] !== value))

@@ -33,7 +33,7 @@ const TOTALS: readonly (readonly [name: string, help: string, total: keyof Total
   ['skep_agent_down_bytes_total', 'Payload bytes downloaded', 'down'],
   ['skep_agent_up_bytes_total', 'Payload bytes uploaded', 'up'],
   ['skep_agent_wasted_bytes_total', 'Downloaded bytes that were corrupt or duplicate', 'wastedBytes'],
-  ['skep_agent_wrong_pieces_total', 'Pieces that failed the hash check', 'failedPieces'],
+  ['skep_agent_failed_pieces_total', 'Pieces that failed the hash check', 'failedPieces'],
   ['skep_agent_banned_peers_total', 'Peers banned for corrupt data or protocol violations', 'bannedPeers'],
 ]
 
@@ -93,7 +93,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
 
 function dhtRejected(dht: MetricSources['dht']): Counter {
   return new Counter({
-    name: 'skep_agent_dht_refused_total',
+    name: 'skep_agent_dht_rejected_total',
     help: 'DHT input that was rejected, by reason: malformed messages, unsolicited responses, rate-limited queries, invalid tokens, addresses more local than their sender, and evicted peers',
     labelNames: ['reason'],
     registers: [],

@@ -44,7 +44,7 @@ test('pauses a download when the disk is full and resumes it automatically', asy
   const [reason] = await opened.events.next('failed')
   assert.equal(reason, 'the disk is full; the download resumes automatically when space is available')
   rmSync(ballast)
-  await opened.events.next('ready')
+  await opened.events.next('onDiskReady')
   await rest
   assert.ok(filesOf(paths.folder, CONTENTS).equals(BYTES))
   await end(opened)

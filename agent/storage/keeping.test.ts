@@ -41,7 +41,7 @@ test('after a clean shutdown, rehashes nothing and keeps the blocks of partial p
       BYTES.subarray(13 * PIECE + begin, 13 * PIECE + begin + BLOCK),
     )
   second.store.verify(13)
-  assert.deepEqual(await second.events.next('verified'), [13, true, null])
+  assert.deepEqual(await second.events.next('onVerified'), [13, true, null])
   await end(second)
 })
 

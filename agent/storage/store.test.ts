@@ -29,7 +29,7 @@ for (const [name, lengths, pieceLength, memory] of [
       for (const begin of random.shuffle(begins))
         await send(disk, store, piece, begin, pieceData.subarray(begin, begin + BLOCK))
       store.verify(piece)
-      assert.deepEqual(await events.next('verified'), [piece, true, null])
+      assert.deepEqual(await events.next('onVerified'), [piece, true, null])
     }
     assert.ok(filesOf(folder, contents).equals(bytes))
     for (let i = 0; i < 50; i++) {
@@ -59,13 +59,14 @@ test('does not write a corrupt piece, and its block hashes identify the bad bloc
       await send(disk, store, 0, begin, pieceData.subarray(begin, begin + BLOCK))
     if (i === 1) assert.throws(() => statSync(join(folder, 'torrent/in/0')), /ENOENT/)
     store.verify(0, true)
-    const [piece, ok, failedHashes] = await events.next('verified')
+    const [piece, ok, failedHashes] = await events.next('onVerified')
     assert.deepEqual([piece, ok], [0, i === 1])
     hashes.push(failedHashes!)
   }
   const differ = [0, 1, 2, 3].filter(
     (b) =>
-      Buffer.compare(hashes[0]!.subarray(b * 20, b * 20 + 20), hashes[1]!.subarray(b * 20, b * 20 + 20)) !== 0,
+      Buffer.compare(hashes[0]!.subarray(b * 20, b * 20 + 20), hashes[1]!.subarray(b * 20, b * 20 + 20)) !==
+      0,
   )
   assert.deepEqual(differ, [1])
   await store.close()
@@ -94,7 +95,7 @@ for (const [name, length, memory] of [
     for (let begin = 0; begin < length; begin += 5 * BLOCK)
       await send(disk, store, 0, begin, bytes.subarray(begin, begin + BLOCK))
     store.verify(0)
-    assert.deepEqual(await events.next('verified'), [0, true, null])
+    assert.deepEqual(await events.next('onVerified'), [0, true, null])
     assert.ok(filesOf(folder, contents).equals(bytes))
     await store.close()
     await disk.close()

@@ -46,7 +46,12 @@ type Node = {
   reads: number
 }
 
-type SentMessage = { readonly from: number; readonly to: number; readonly type: number; readonly data: Uint8Array }
+type SentMessage = {
+  readonly from: number
+  readonly to: number
+  readonly type: number
+  readonly data: Uint8Array
+}
 
 export type Cluster = { readonly core: Core; readonly run: (c: Case) => string }
 
@@ -213,7 +218,8 @@ const deliver = (w: World, lines: string[], only: (m: SentMessage) => boolean = 
 const settle = (w: World, only: number[]): string[] => {
   const lines: string[] = []
   for (let round = 0; ; round++) {
-    if (round === SETTLE_LIMIT_ROUNDS) throw new Error(`the cluster did not become idle within ${round} rounds`)
+    if (round === SETTLE_LIMIT_ROUNDS)
+      throw new Error(`the cluster did not become idle within ${round} rounds`)
     let busy = false
     for (const n of w.nodes.values()) {
       if (only.length === 0 || only.includes(n.id)) while (processReady(w, n, lines)) busy = true
@@ -363,7 +369,7 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
     }
     return 'ok'
   },
-  isolated: (w, c) => {
+  cut: (w, c) => {
     for (const word of c.words) w.isolated.add(Number(word))
     return ''
   },

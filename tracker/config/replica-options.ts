@@ -39,7 +39,7 @@ export const REPLICA_OPTIONS: Options<
   | 'raiseClusterVersionAfterMs'
   | 'preferHighest'
   | 'keepaliveMs'
-  | 'missed'
+  | 'maxMissedKeepalives'
   | 'consistency'
   | 'allowFaults'
   | 'dataDir'
@@ -177,7 +177,7 @@ export const REPLICA_OPTIONS: Options<
     default: 1000,
     description: 'Raft heartbeat interval. Use the same value on all replicas.',
   },
-  missed: {
+  maxMissedKeepalives: {
     flag: 'missed',
     group: 'replicas',
     type: count('heartbeats', 2, 100),

@@ -4,12 +4,17 @@ import assert from 'node:assert/strict'
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/discovery.ts'
 import { ProxyHeader, SPP_BYTES, writeSpp } from '@skep/wire/net/proxy-header.ts'
-import { decodeRequest, decodeUdpResponse, encodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/discovery.ts'
+import {
+  decodeRequest,
+  decodeUdpResponse,
+  encodeRequest,
+  encodeUdpResponse,
+} from '@skep/wire/tracker/udp-tracker.ts'
 import { newCounts } from './common/counters.ts'
-import type { ReplicaState } from './common/replica-state.ts'
 import { sealingKey } from './common/encryption.ts'
+import type { ReplicaState } from './common/replica-state.ts'
 
 const native = await import('./relay.ts').catch((error: Error) => error)
 const skip = native instanceof Error && `ffi: ${native.message}`
@@ -39,7 +44,7 @@ async function open(address: string): Promise<Socket> {
 /** Creates a relay and a loopback client. `replica` handles each forwarded request. */
 async function setUp(replica: (forwarded: ForwardedRequest) => void) {
   const { Relay } = native as typeof import('./relay.ts')
-  const { Pump: RelayLoop } = await import('./event-loop.ts')
+  const { RelayLoop } = await import('./event-loop.ts')
   const { Presence } = await import('./common/presence.ts')
   const { Clocks } = await import('./common/sockets.ts')
   const port = await open('127.0.0.1')

@@ -8,18 +8,18 @@ import { serve } from '@skep/cli/probe-server.ts'
 import type { SealingKey } from '@skep/wire/tracker/neighbor.ts'
 import { networkKeyPath, WatchedKeys } from '../admin/keys/network-key.ts'
 import { newCounts } from './common/counters.ts'
-import { Advertiser } from './dns-sd/advertising.ts'
-import { ReplicaStatePoller } from './common/replica-state.ts'
+import { sealingKey } from './common/encryption.ts'
 import { groupsOn, type Link, watchLinks } from './common/links.ts'
-import { LsdBridge } from './lsd/bridge.ts'
-import { multicastMetrics } from './metrics.ts'
 import type { MulticastConfig } from './common/options.ts'
 import { Presence } from './common/presence.ts'
-import { RelayLoop } from './event-loop.ts'
-import { Relay } from './relay.ts'
-import { sealingKey } from './common/encryption.ts'
+import { ReplicaStatePoller } from './common/replica-state.ts'
 import { Clocks } from './common/sockets.ts'
+import { Advertiser } from './dns-sd/advertising.ts'
+import { RelayLoop } from './event-loop.ts'
 import { SidecarLock } from './lock.ts'
+import { LsdBridge } from './lsd/bridge.ts'
+import { multicastMetrics } from './metrics.ts'
+import { Relay } from './relay.ts'
 
 /** Interval between replica probes and neighbor announcements. */
 const HEARTBEAT_MS = 2000
@@ -110,7 +110,7 @@ export class Sidecar {
   notReadyReason(): string {
     if (this.keys.error !== '')
       return `${this.keys.error}; set --data-dir to the replica's data directory, or --network-key-file to its key`
-    if (this.replica.facts === null) return this.replica.error
+    if (this.replica.state === null) return this.replica.error
     if (!this.lock.isHeld) return 'another sidecar on this machine already serves the replica'
     if (this.links.length === 0) {
       const { interfaces } = this.config
@@ -194,7 +194,8 @@ export class Sidecar {
     this.lastError = error
     if (now === this.lastLogged || transient) return
     this.lastLogged = now
-    if (error === '') this.log.info({ interfaces: where }, 'joined the multicast group; forwarding requests to the replica')
+    if (error === '')
+      this.log.info({ interfaces: where }, 'joined the multicast group; forwarding requests to the replica')
     else this.log.warn(`waiting: ${error}`)
   }
 

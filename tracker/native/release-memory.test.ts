@@ -31,7 +31,7 @@ test('returns memory freed between live allocations to the OS', { skip }, async 
 })
 
 test('releases zero-filled pages and preserves the adjacent bytes', { skip }, async () => {
-  const { giveBackZeros: releaseZeroPages } = await import('./release-memory.ts')
+  const { releaseZeroPages } = await import('./release-memory.ts')
   const bytes = new Uint8Array(new SharedArrayBuffer(64 << 20)).fill(1)
   const zeros = bytes.subarray(100, -100).fill(0)
   const before = process.memoryUsage.rss()

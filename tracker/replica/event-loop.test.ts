@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { runEventLoop, newEventLoopStats } from './event-loop.ts'
+import { newEventLoopStats, runEventLoop } from './event-loop.ts'
 import { entries, OPTIONS } from './log/log.case.ts'
 import { LogWriteFailed } from './log/log.ts'
 import { memoryDisk } from './log/memory.ts'
@@ -25,7 +25,7 @@ test('after a failed write outside the loop, the log recovers before the next Re
       member: {
         runOnce: () => {
           turns++
-          calls.push(`turn with a log that ${log.failed === null ? 'works' : 'fails'}`)
+          calls.push(`iteration with a log that ${log.failed === null ? 'works' : 'fails'}`)
           if (turns > 1) return turns === 2 ? DONE : IDLE
           writing = log.append({ hardState: null, entries: entries(4, 5, 1), sync: true })
           return WRITING
@@ -36,7 +36,7 @@ test('after a failed write outside the loop, the log recovers before the next Re
         finish: () => calls.push('written'),
         nextDueMs: () => 0,
         onDiskStalled: () => calls.push('stalled'),
-        onDiskRecovered: () => calls.push('mended'),
+        onDiskRecovered: () => calls.push('recovered'),
         replica: { resume: async () => {} },
       } as unknown as Parameters<typeof runEventLoop>[0]['member'],
       now: () => calls.length * 100,
@@ -51,7 +51,7 @@ test('after a failed write outside the loop, the log recovers before the next Re
     },
     newEventLoopStats(),
   )
-  assert.deepEqual(calls.slice(0, 4), ['stalled', 'mended', 'turn with a log that works', 'written'])
+  assert.deepEqual(calls.slice(0, 4), ['stalled', 'recovered', 'iteration with a log that works', 'written'])
   assert.equal(log.lastIndex, 5)
   assert.equal(log.readEntries(4, 6, 1e9)?.length, 2)
   await log.close()

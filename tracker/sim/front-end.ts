@@ -2,6 +2,13 @@
 // iteration as one event in virtual time.
 
 import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
+import { WakeupCoalescer } from '../frontend/udp/poll-delay.ts'
+import { PacketHandler } from '../frontend/udp/protocol/packet.ts'
+import { PendingCommits } from '../frontend/udp/protocol/pending.ts'
+import { type Counts, counterBuffer, countsOf } from '../frontend/udp/socket/counters.ts'
+import { ADDRESS_WORDS, Inbox, Outbox } from '../frontend/udp/socket/slots.ts'
+import type { UdpSocket } from '../frontend/udp/socket/socket.ts'
+import { WorkerLoop } from '../frontend/udp/worker-loop.ts'
 import { createRateLimiter } from '../ratelimit/rate-limiter.ts'
 import { ConnectionIds } from '../swarm/credentials/connection-id.ts'
 import type { Store } from '../swarm/table/store.ts'
@@ -9,13 +16,6 @@ import { OutcomeRing } from '../threads/outcome.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import { ChangeRing, WordRing } from '../threads/ring.ts'
 import type { Control } from '../threads/state.ts'
-import { type Counts, counterBuffer, countsOf } from '../frontend/udp/socket/counters.ts'
-import { WakeupCoalescer } from '../frontend/udp/poll-delay.ts'
-import { PacketHandler } from '../frontend/udp/protocol/packet.ts'
-import { PendingCommits } from '../frontend/udp/protocol/pending.ts'
-import { ADDRESS_WORDS, Inbox, Outbox } from '../frontend/udp/socket/slots.ts'
-import type { UdpSocket } from '../frontend/udp/socket/socket.ts'
-import { WorkerLoop } from '../frontend/udp/worker-loop.ts'
 import { Browsers } from './browsers.ts'
 import { canaryAnnouncer } from './canaries.ts'
 import type { Canary } from './host.ts'
@@ -195,7 +195,7 @@ export class FrontEnd {
 
   private run(): void {
     const { ring, loop, parts } = this
-    loop.warm()
+    loop.resetIdleSkips()
     for (;;) {
       const first = ring.tail
       const busy = loop.run()

@@ -5,6 +5,18 @@
 import { crc32 } from 'node:zlib'
 import { tagIn } from '../swarm/credentials/accounts.ts'
 import {
+  BATCH,
+  BOOTSTRAP,
+  CLUSTER_VERSION,
+  ENTRY_WORDS,
+  jsonOf,
+  PART_WORDS,
+  REPLACE,
+  RESTORE_CHUNK,
+  SECTION_WORDS,
+} from '../swarm/entries/entry.ts'
+import { Model, type ModelSwarm } from '../swarm/reference-model.ts'
+import {
   CLOSE_ALL_SOCKETS,
   COMPLETED,
   HAS_PASSKEY,
@@ -16,19 +28,7 @@ import {
   STARTED,
   WEB,
 } from '../swarm/table/change.ts'
-import {
-  BATCH,
-  BOOTSTRAP,
-  ENTRY_WORDS,
-  jsonOf,
-  CLUSTER_VERSION,
-  PART_WORDS,
-  REPLACE,
-  RESTORE_CHUNK,
-  SECTION_WORDS,
-} from '../swarm/entries/entry.ts'
 import { BUCKET_MS } from '../swarm/table/layout.ts'
-import { Model, type ModelSwarm } from '../swarm/reference-model.ts'
 import { Account, type ReportedTotals } from './passkeys.ts'
 
 /** A staged restore is dropped after this much cluster time without a new chunk. */
@@ -85,7 +85,8 @@ export const decode = (index: number, term: number, data: Uint8Array): HistoryEn
   let at = ENTRY_WORDS
   const kind = words.length < ENTRY_WORDS ? 0 : words[0]! & 0xff
   const count = kind === BATCH ? words[3]! : 0
-  const clusterVersion = kind === BOOTSTRAP || kind === CLUSTER_VERSION ? (jsonOf(words) as { clusterVersion: number }).clusterVersion : 0
+  const clusterVersion =
+    kind === BOOTSTRAP || kind === CLUSTER_VERSION ? (jsonOf(words) as { level: number }).level : 0
   for (let n = 0; n < count; n++, at += words[at + 4]!) sections.push(section(words, at))
   const restoreChunk =
     kind === RESTORE_CHUNK || kind === REPLACE
@@ -118,7 +119,8 @@ const section = (words: Int32Array, at: number): Section => {
 /**
  * Returns true for a browser peer's change. These are not modeled, and are checked only by comparing tables.
  */
-const isBrowserChange = (word0: number): boolean => (word0 & WEB) !== 0 || (word0 & KIND_MASK) === CLOSE_ALL_SOCKETS
+const isBrowserChange = (word0: number): boolean =>
+  (word0 & WEB) !== 0 || (word0 & KIND_MASK) === CLOSE_ALL_SOCKETS
 
 const change = (words: Int32Array, at: number, sequence: number): Change => {
   const word0 = words[at]!

@@ -25,9 +25,14 @@
 import { test } from 'node:test'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { type AccessOperation, ALLOW, DENY } from './table/access.ts'
-import { Announcer } from './queries/announce.ts'
+import { addEntry, revokeEntry } from './credentials/credential-entry.ts'
+import { type Credential, credentialNamed, credentialsOf } from './credentials/credentials.ts'
+import { accessEntry, BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from './entries/entry.ts'
 import { EntryApplier } from './machine/apply.ts'
+import { memberAt } from './peers/socket-owners.ts'
+import { Announcer } from './queries/announce.ts'
+import { WebAnnouncer, webRecord } from './queries/web-announce.ts'
+import { type AccessOperation, ALLOW, DENY } from './table/access.ts'
 import {
   CLOSE_ALL_SOCKETS,
   COMPLETED,
@@ -41,15 +46,10 @@ import {
   WORD_DETAILS,
   WORD_PASSKEY,
 } from './table/change.ts'
-import { addEntry, revokeEntry } from './credentials/credential-entry.ts'
-import { type Credential, credentialNamed, credentialsOf } from './credentials/credentials.ts'
-import { accessEntry, BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from './entries/entry.ts'
-import { memberAt } from './peers/socket-owners.ts'
 import { allocate, limitsFor, PAGE } from './table/layout.ts'
 import { publicationRecord, readPublication } from './table/publications.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 import { Store } from './table/store.ts'
-import { WebAnnouncer, webRecord } from './queries/web-announce.ts'
 
 const DECISION_NAMES = ['none', 'refresh', 'change', 'denied', 'busy']
 const WORDS = 24
@@ -296,7 +296,7 @@ class World {
   private announceBrowser(c: Case, words: Int32Array): string {
     const self = { id: integerOption(c, 'member', 7), incarnation: integerOption(c, 'life', 1) }
     const a = new WebAnnouncer(this.store, 1, self)
-    const what = a.announce(words, integerOption(c, 'want', 10))
+    const what = a.announceWeb(words, integerOption(c, 'want', 10))
     if (what >= 2) return DECISION_NAMES[what]!
     const found = Array.from({ length: a.peerCount }, (_, i) => {
       const name = Buffer.from(a.peerIds.subarray(i * 20 + 1, i * 20 + 20))

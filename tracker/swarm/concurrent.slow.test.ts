@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
+import { BatchWriter, batchEntry, bootstrapEntry } from './entries/entry.ts'
 import { EntryApplier } from './machine/apply.ts'
 import { LEAVE, PUT, SEEDER } from './table/change.ts'
-import { BatchWriter, batchEntry, bootstrapEntry } from './entries/entry.ts'
 import { allocate, limitsFor, type StoreBuffers } from './table/layout.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 import { Store } from './table/store.ts'
@@ -16,8 +16,8 @@ import { Store } from './table/store.ts'
  */
 const READER = `
 import { parentPort, workerData } from 'node:worker_threads'
-import { Announcer } from '${new URL('./announce.ts', import.meta.url)}'
-import { Store } from '${new URL('./store.ts', import.meta.url)}'
+import { Announcer } from '${new URL('./queries/announce.ts', import.meta.url)}'
+import { Store } from '${new URL('./table/store.ts', import.meta.url)}'
 const store = new Store(workerData.buffers)
 const announcer = new Announcer(store, 11)
 const stop = new Int32Array(workerData.stop)
@@ -27,7 +27,7 @@ while (Atomics.load(stop, 0) === 0) {
   for (let hash = 0; hash < 3; hash++) {
     for (let i = 0; i < 5; i++) words[5 + i] = hash + 1
     words[0] = 1 | (7 << 16); words[1] = 0x05050505
-    if (!announcer.answer(words, 0, 300, 1, out, 0)) { busy++; continue }
+    if (!announcer.buildResponse(words, 0, 300, 1, out, 0)) { busy++; continue }
     answers++
     const seen = new Set()
     for (let i = 0; i < announcer.count4; i++) {

@@ -141,12 +141,13 @@ export const Command = v.variant('command', [
   /** Result: `Exported`. */
   v.strictObject({ ...commonFields, command: v.literal('export'), torrent: infoHash, passkeys }),
   /**
-   * Its files to another folder of the agent's machine; answered when they are there. Result: `KeptFiles`.
+   * Moves a torrent's files to another folder on the agent's machine. Replies once they are moved. Result:
+   * `KeptFiles`.
    */
   v.strictObject({ ...commonFields, command: v.literal('move'), torrent: infoHash, folder: text }),
   /**
-   * One of its files, here or not here yet; `name` is no path: the file stays in its folder. Result:
-   * `KeptFiles`.
+   * Renames one file, even if it is not downloaded yet. `name` is not a path: the file stays in its folder.
+   * Result: `KeptFiles`.
    */
   v.strictObject({
     ...commonFields,
@@ -223,6 +224,22 @@ export type ReadCommand =
   /** If `id` could be parsed, the agent replies with an error. Otherwise it closes the connection. */
   | { readonly ok: false; readonly id: number | null; readonly reason: string }
 
+/** The current names of deprecated command fields. The old names are accepted for one more release. */
+const FIELD_ALIASES = { tickets: 'passkeys', sparing: 'dataSaver' } as const
+
+/**
+ * Renames deprecated fields in place. One that is sent together with its current name stays, and is rejected.
+ */
+function renameDeprecatedFields(raw: unknown): void {
+  if (typeof raw !== 'object' || raw === null) return
+  const fields = raw as Record<string, unknown>
+  for (const [old, current] of Object.entries(FIELD_ALIASES)) {
+    if (!(old in fields) || current in fields) continue
+    fields[current] = fields[old]
+    delete fields[old]
+  }
+}
+
 /** Parses and validates a command. Never throws. */
 export function readCommand(message: string): ReadCommand {
   let raw: unknown
@@ -231,6 +248,7 @@ export function readCommand(message: string): ReadCommand {
   } catch {
     return { ok: false, id: null, reason: 'invalid JSON' }
   }
+  renameDeprecatedFields(raw)
   const read = v.safeParse(Command, raw, { abortEarly: true })
   if (read.success) return { ok: true, command: read.output }
   const id = v.safeParse(v.object({ id: commonFields.id }), raw)
@@ -366,8 +384,8 @@ export type PeerRow = {
   readonly downloading: boolean
   readonly uploading: boolean
   /**
-   * Why the peer is unchoked, or null if it is not. `pinned` and `boosted`: by the user. `merit`: it is among
-   * the fastest. `turn`: optimistic unchoke. `room`: there are enough slots for all.
+   * Why the peer is unchoked, or null if it is not. `pinned` and `boosted`: by the user. `rate`: it is among
+   * the fastest. `optimistic`: the optimistic unchoke. `free-slot`: there are enough slots for all.
    */
   readonly unchokeReason: 'pinned' | 'boosted' | 'rate' | 'optimistic' | 'free-slot' | null
   /** The priority, which applies to all peers at its address. */
@@ -418,19 +436,27 @@ export type PieceMap = {
 
 /**
  * An entry of a torrent's event log, which starts when the agent does. The less obvious kinds:
- * - `learnt`: the metadata was received.
- * - `disk`, `ready`: a disk error began or ended.
- * - `wrong`: a piece failed its hash check.
+ * - `metadata`: the metadata was received.
+ * - `disk-error`, `disk-ready`: a disk error began or ended.
+ * - `hash-failed`: a piece failed its hash check.
  * - `banned`: a peer was banned.
- * - `answers`, `silent`: a tracker works or fails.
- * - `source`: the download of a magnet link's .torrent file (`xs`) failed.
+ * - `tracker-working`, `tracker-error`: a tracker works or fails.
+ * - `source-error`: the download of a magnet link's .torrent file (`xs`) failed.
  */
 export type LogRow = {
   /** Unix time in milliseconds. */
   readonly at: number
   readonly kind:
     | ('started' | 'paused' | 'metadata' | 'complete' | 'failed' | 'moved' | 'conflict')
-    | ('disk-error' | 'disk-ready' | 'hash-failed' | 'banned' | 'tracker-working' | 'tracker-error' | 'source')
+    | (
+        | 'disk-error'
+        | 'disk-ready'
+        | 'hash-failed'
+        | 'banned'
+        | 'tracker-working'
+        | 'tracker-error'
+        | 'source-error'
+      )
   /** Details, which may include untrusted text, or empty. */
   readonly detail: string
 }
@@ -463,7 +489,7 @@ export type Added = {
 type SharedTorrent = {
   readonly magnet: string
   readonly torrent: string
-  /** The number of announce URLs that were left out or lost their passkey. It is 0 if `tickets` was set. */
+  /** The number of announce URLs that were left out or lost their passkey. It is 0 if `passkeys` was set. */
   readonly omittedTrackersCount: number
   /** The other top-level fields of the .torrent file that were left out, such as `url-list` and `comment`. */
   readonly omittedFields: readonly string[]

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { EventLog } from './event-log.ts'
 import type { TrackerView } from '../../discovery/trackers/trackers.ts'
+import { EventLog } from './event-log.ts'
 
 const view = (state: TrackerView['state'], message = ''): TrackerView => ({
   ...{ tracker: 'http://tracker.example', tier: 0, state, message, lastEndpoint: '' },
@@ -23,7 +23,11 @@ test('keeps one entry per tracker and replaces it only when the status or error 
   eventLog.recordTrackerStatus([view('failing', 'unregistered torrent')])
   assert.deepEqual(
     eventLog.entries.map(({ kind, detail }) => `${kind} ${detail}`.trim()),
-    ['complete', 'silent http://tracker.example: unregistered torrent', 'answers http://tracker.example/2'],
+    [
+      'complete',
+      'tracker-error http://tracker.example: unregistered torrent',
+      'tracker-working http://tracker.example/2',
+    ],
   )
 })
 

@@ -7,10 +7,10 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
 import { Disk } from '../io/disk.ts'
-import { nameRulesAt } from './name-rules.ts'
-import { foldCase, legacyNamesOf, namesOf, POSIX_RULES, originalPaths } from './names.ts'
 import { BLOCK, newFolder, recordStoreEvents, send, torrent } from '../sim/torrent.ts'
 import { openStore } from '../store.ts'
+import { nameRulesAt } from './name-rules.ts'
+import { foldCase, legacyNamesOf, namesOf, originalPaths, POSIX_RULES } from './names.ts'
 
 const named = (name: string, ...paths: string[][]): Contents => {
   const contents = torrent(
@@ -139,7 +139,7 @@ test('keeps the files of a torrent with path traversal inside its directory', as
   for (const piece of [0, 1]) {
     await send(disk, store, piece, 0, bytes.subarray(piece * BLOCK, (piece + 1) * BLOCK))
     store.verify(piece)
-    assert.equal((await events.next('verified'))[1], true)
+    assert.equal((await events.next('onVerified'))[1], true)
   }
   await store.close()
   await disk.close()

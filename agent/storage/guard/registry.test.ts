@@ -22,7 +22,10 @@ async function openAll(t: TestContext, torrents: readonly Contents[]) {
   for (const [i, contents] of torrents.entries()) {
     const [ledger, events] = [new Ledger(contents, null), recordStoreEvents()]
     disk.registry.ledgers.add(ledger)
-    const store = await openStore(contents, root, disk, events, { ledger, stateFile: join(top, `state-${i}`) })
+    const store = await openStore(contents, root, disk, events, {
+      ledger,
+      stateFile: join(top, `state-${i}`),
+    })
     t.after(() => store.close())
     opened.push({ store, events, ledger })
   }
@@ -38,7 +41,7 @@ test('unverified blocks of one torrent do not replace a piece that the other has
   for (const begin of [0, BLOCK])
     await send(disk, first.store, 0, begin, bytes.subarray(begin, begin + BLOCK))
   first.store.verify(0)
-  await first.events.next('proven')
+  await first.events.next('onReadBackDone')
   await send(disk, second.store, 0, 0, Buffer.alloc(BLOCK, 1))
   await second.store.save()
   assert.equal(second.ledger.pathOf(0), first.ledger.pathOf(0))

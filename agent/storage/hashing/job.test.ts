@@ -32,7 +32,7 @@ test('hashes adjacent pieces, holes, padding, a truncated file and a short last 
     merkleRoot(leavesOf(piece, sha), Math.ceil(piece.length / LEAF_BYTES), sha)
   const expected: Record<HashKind, Uint8Array[]> = {
     sha1: pieces.map((piece) => sha('sha1', piece)),
-    tree: pieces.map(root),
+    merkle: pieces.map(root),
     both: pieces.map((piece) => Buffer.concat([sha('sha1', piece), root(piece)])),
   }
   for (const kind of ['sha1', 'merkle', 'both'] as const)

@@ -32,7 +32,7 @@ export type Part = {
 export type HashKind = 'sha1' | 'merkle' | 'both'
 
 /** Hash length per piece, in bytes. */
-export const HASH_BYTES: Readonly<Record<HashKind, number>> = { sha1: 20, tree: 32, both: 52 }
+export const HASH_BYTES: Readonly<Record<HashKind, number>> = { sha1: 20, merkle: 32, both: 52 }
 
 /** Concatenated piece hashes. A hash is all zeros if a file was unreadable or too short. */
 export type Hashes = Uint8Array

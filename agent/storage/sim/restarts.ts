@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { Random } from '@skep/testing/sim/random.ts'
+import { Ledger } from '../guard/ledger.ts'
 import { Disk } from '../io/disk.ts'
 import type { TorrentData } from '../ownership/inspect.ts'
-import { Ledger } from '../guard/ledger.ts'
 import { loadData, openStore, type Store, type StoreOptions } from '../store.ts'
 import { BLOCK, KIB, newFolder, type RecordedEvents, recordStoreEvents, send, torrent } from './torrent.ts'
 
@@ -84,7 +84,7 @@ export async function fetch({ store, disk, events }: Opened, pieces: Iterable<nu
     for (let begin = 0; begin < whole.length; begin += BLOCK)
       await send(disk, store, piece, begin, whole.subarray(begin, begin + BLOCK))
     store.verify(piece)
-    assert.deepEqual(await events.next('verified'), [piece, true, null])
+    assert.deepEqual(await events.next('onVerified'), [piece, true, null])
   }
 }
 

@@ -38,8 +38,8 @@ export const lanTargets = (): FuzzTarget[] => [
     const bytes = random.below(8) === 0 ? randomBytes(random, 200) : mutateBytes(random, good, 1500)
     keep(bytes)
     const decoded = decodeNeighbor(bytes, CLUSTER, [NULL_KEY])
-    if (decoded.kind !== 'said') return
+    if (decoded.kind !== 'message') return
     const again = decodeNeighbor(encodeNeighbor(CLUSTER, NULL_KEY, decoded.message), CLUSTER, [NULL_KEY])
-    if (again.kind !== 'said') throw new Error('taken, and cannot be said again')
+    if (again.kind !== 'message') throw new Error('taken, and cannot be said again')
   }),
 ]

@@ -8,8 +8,8 @@ import { TrackerHosts } from '@skep/agent/discovery/trackers/hosts.ts'
 import { Tiers } from '@skep/agent/discovery/trackers/tiers.ts'
 import { type Outcome, UdpRequests } from '@skep/agent/discovery/trackers/udp-requests.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
+import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { encodeAnnounceReply, encodeFailureReply } from '@skep/wire/tracker/http-tracker.ts'
 import { applyTrackerRecord, readTrackerRecord } from '@skep/wire/tracker/tracker-records.ts'
 import { decodeRequest, encodeUdpResponse, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
@@ -77,7 +77,7 @@ export const trackerTargets = (): FuzzTarget[] => [
       resolveNames: () => 0,
     }
     const reply = httpReply({ status, retryAfterSeconds, bytes, address: '192.0.2.1' }, listening)
-    const text = reply.kind === 'answered' ? reply.warning : reply.reason
+    const text = reply.kind === 'success' ? reply.warning : reply.reason
     if (/[\p{Cc}\p{Cf}]/u.test(text) || text.length > 400) throw new Error(`shown to people: ${text}`)
     const tiers = new Tiers(false, () => random.unit(), NO_HOST_STATE)
     tiers.set([['a']], () => null)

@@ -6,8 +6,8 @@ import { type FSWatcher, watch } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Logger } from '@skep/cli/log.ts'
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
+import type { Logger } from '@skep/cli/log.ts'
 import { counted } from '@skep/wire/format.ts'
 import {
   type InfoHashes,
@@ -67,11 +67,12 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     lastError = error
   }
 
-  const watchTarget = async (): Promise<void> => folders.watchTarget(await file.targetDirectory(stopping.signal))
+  const watchTarget = async (): Promise<void> =>
+    folders.watchTarget(await file.targetDirectory(stopping.signal))
   const checkOnce = async (): Promise<void> => {
     const found = await file.text(stopping.signal)
-    if (found.kind === 'stopped' || found.kind === 'same') return
-    if (found.kind === 'fault') {
+    if (found.kind === 'stopped' || found.kind === 'unchanged') return
+    if (found.kind === 'error') {
       if (!found.isTransient) await watchTarget()
       return reportError(found.error)
     }
@@ -124,7 +125,10 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
  * Watches the directory that contains `path` and the directory of its symlink target. Call `follow` with the
  * target directory, which changes when a symlink is swapped.
  */
-function watchFolders(path: string, onChange: () => void): { watchTarget(target: string): void; close(): void } {
+function watchFolders(
+  path: string,
+  onChange: () => void,
+): { watchTarget(target: string): void; close(): void } {
   const watchers = new Map<string, FSWatcher>()
   let closed = false
   const unwatch = (folder: string): void => {
@@ -162,8 +166,10 @@ export async function readCommittedDigest({ digestPath, clusterId }: DigestLocat
   return entryType === clusterId ? digest : ''
 }
 
-export const saveCommittedDigest = ({ digestPath, clusterId }: DigestLocation, digest: string): Promise<void> =>
-  writeFile(digestPath, `${clusterId} ${digest}\n`)
+export const saveCommittedDigest = (
+  { digestPath, clusterId }: DigestLocation,
+  digest: string,
+): Promise<void> => writeFile(digestPath, `${clusterId} ${digest}\n`)
 
 type DigestLocation = Pick<AccessFileOptions, 'digestPath' | 'clusterId'>
 

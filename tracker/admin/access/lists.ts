@@ -6,19 +6,19 @@
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 import { TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
-import type { Logger } from '@skep/cli/log.ts'
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
+import type { Logger } from '@skep/cli/log.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import { type Changes, createChanges, type Propose } from '../control/changes.ts'
-import { ALLOW, DENY } from '../../swarm/table/access.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
+import { ALLOW, DENY } from '../../swarm/table/access.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { type AnyList, DENIED_NETWORKS } from '../../swarm/table/networks.ts'
 import { Store } from '../../swarm/table/store.ts'
+import { type Changes, createChanges, type Propose } from '../control/changes.ts'
 import {
   type AccessFile,
-  readCommittedDigest,
   parseListFile,
+  readCommittedDigest,
   saveCommittedDigest,
   watchAccessFile,
 } from './file.ts'
@@ -76,7 +76,11 @@ export type AccessFiles = {
 }
 
 /** Reads the configured list files. Rejects with an InvalidListError if one is unreadable or invalid. */
-export async function openAccessFiles(config: ListConfig, log: Logger, signal: AbortSignal): Promise<AccessFiles> {
+export async function openAccessFiles(
+  config: ListConfig,
+  log: Logger,
+  signal: AbortSignal,
+): Promise<AccessFiles> {
   const initialLists: InitialList[] = []
   for (const [name, path, list] of [
     ['allow', config.allowList, ALLOW],
@@ -99,7 +103,14 @@ export async function openAccessFiles(config: ListConfig, log: Logger, signal: A
         const digestPath = join(config.dataDir, `${initial.name}-list.seen`)
         await commitInitialList(initial, { clusterId, digestPath }, changes, replica, until, log)
         const options = {
-          ...{ path: initial.path, option: initial.option, entryType: initial.entryType, clusterId, digestPath, log },
+          ...{
+            path: initial.path,
+            option: initial.option,
+            entryType: initial.entryType,
+            clusterId,
+            digestPath,
+            log,
+          },
           commit: ({ bytes }: InfoHashes) => commit(changes, initial.list, bytes),
           activeEntryCount: () => changes.access(initial.list).entries,
         }
@@ -119,12 +130,16 @@ async function readInitialList(
   list: AnyList,
   signal: AbortSignal,
 ): Promise<InitialList> {
-  const [option, entryType] = name === 'networks' ? ['--deny-networks', NETWORK] : [`--${name}-list`, INFO_HASH]
+  const [option, entryType] =
+    name === 'networks' ? ['--deny-networks', NETWORK] : [`--${name}-list`, INFO_HASH]
   const found = await new SettledFile(path).text(signal)
-  if (found.kind === 'stopped' || found.kind === 'same')
+  if (found.kind === 'stopped' || found.kind === 'unchanged')
     return { path, name, list, entryType, option, text: '', hashes: NO_HASHES }
-  if (found.kind === 'fault')
-    throw new InvalidListError(`${option} ${path}: ${found.error}. ${UNREADABLE_LIST_HINT}`, found.isTransient)
+  if (found.kind === 'error')
+    throw new InvalidListError(
+      `${option} ${path}: ${found.error}. ${UNREADABLE_LIST_HINT}`,
+      found.isTransient,
+    )
   const read = parseListFile(found.text, 0, entryType)
   if (!read.ok)
     throw new InvalidListError(`${option} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`, false)
@@ -132,8 +147,7 @@ async function readInitialList(
 }
 
 const NO_HASHES: InfoHashes = { bytes: new Uint8Array(0), count: 0, digest: '' }
-const UNREADABLE_LIST_HINT =
-  'The replica cannot start with this list: fix the file or remove the option'
+const UNREADABLE_LIST_HINT = 'The replica cannot start with this list: fix the file or remove the option'
 
 const aborted = (signal: AbortSignal): Promise<void> =>
   new Promise((resolve) => {

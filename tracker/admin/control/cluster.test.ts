@@ -16,18 +16,18 @@ import {
   State,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
-import { controlToken } from '../keys/network-key.ts'
-import { ALLOW } from '../../swarm/table/access.ts'
-import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
+import { ALLOW } from '../../swarm/table/access.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
+import { isHostAllowed } from '../auth/guard.ts'
+import { Tokens } from '../auth/tokens.ts'
+import { controlToken } from '../keys/network-key.ts'
 import { createChanges, type Propose } from './changes.ts'
 import { clusterRoutes } from './cluster.ts'
-import { isHostAllowed } from '../auth/guard.ts'
 import { startControlServer } from './server.ts'
-import { Tokens } from '../auth/tokens.ts'
 import { RUNNING_STUBS } from './world.case.ts'
 
 const TOKEN = controlToken('0123456789abcdef0123456789abcdef')
@@ -57,16 +57,23 @@ async function startFixture(t: TestContext) {
     return seen.outcome
   })
   const recorded = {
-    memberOperations: true,
+    isMember: true,
     requests: [] as unknown[],
     injectedFaults: [] as unknown[],
-    reply: { ok: true, sentence: 'r1 is now a voter' },
+    reply: { ok: true, message: 'r1 is now a voter' },
   }
-  const event = { at: '2026-01-31T12:00:00.000Z', term: 3, member: 7, name: 'r1', called: 2, detail: '' }
+  const event = {
+    at: '2026-01-31T12:00:00.000Z',
+    term: 3,
+    member: 7,
+    name: 'r1',
+    memberNumber: 2,
+    detail: '',
+  }
   const members = {
     async members(request: unknown) {
       recorded.requests.push(request)
-      return { again: false, final: false, ...recorded.reply }
+      return { retryable: false, final: false, ...recorded.reply }
     },
     events: async (since: number) =>
       [1, 2]
@@ -83,12 +90,12 @@ async function startFixture(t: TestContext) {
     status: async () => ({ members: [{ id: 7, name: 'r1', self: false }] }) as never,
   }
   const streamBackup = async () => ({ totalBytes: 6, chunks: chunksOf('abc', 'def') })
-  const top = () => ({ networks: [], torrents: [], findByName: [] })
+  const top = () => ({ networks: [], torrents: [], named: [] })
   const member = { top, members, changes, snapshot: async () => 42, streamBackup }
   const routes = clusterRoutes({
     status: async () => ({ name: 'r0', state: State.SERVING, raft: { term: 3n } }),
-    memberOperations: () => (recorded.memberOperations ? member : null),
-    pendingReason: () => (recorded.memberOperations ? '' : 'no response from r1'),
+    memberOperations: () => (recorded.isMember ? member : null),
+    pendingReason: () => (recorded.isMember ? '' : 'no response from r1'),
     drain: async (forMs, undo) => `${forMs} ${undo}`,
     stop: (purge) => seen.stops.push(purge),
     ...RUNNING_STUBS,
@@ -105,7 +112,15 @@ async function startFixture(t: TestContext) {
     live,
   })
   t.after(() => server.stop())
-  return { ...seen, seen, told: recorded, tokens, changes, port: server.port, url: `http://127.0.0.1:${server.port}` }
+  return {
+    ...seen,
+    seen,
+    told: recorded,
+    tokens,
+    changes,
+    port: server.port,
+    url: `http://127.0.0.1:${server.port}`,
+  }
 }
 
 async function* chunksOf(...texts: string[]) {
@@ -376,9 +391,12 @@ test('membership requests and their errors are passed through unchanged', async 
     { kind: 'remove', who: 'r1' },
     { kind: 'transfer', to: '' },
   ])
-  recorded.reply = { ok: false, sentence: 'the leader is r1', again: true } as never
-  await assert.rejects(cluster.transferLeadership({ member: 'r0' }), failsWith(Code.Unavailable, /the leader is r1/))
-  recorded.reply = { ok: false, sentence: 'two voters' }
+  recorded.reply = { ok: false, message: 'the leader is r1', retryable: true } as never
+  await assert.rejects(
+    cluster.transferLeadership({ member: 'r0' }),
+    failsWith(Code.Unavailable, /the leader is r1/),
+  )
+  recorded.reply = { ok: false, message: 'two voters' }
   await assert.rejects(cluster.removeMember({ member: 'r1' }), failsWith(Code.FailedPrecondition, /two/))
   await assert.rejects(cluster.removeMember({}), failsWith(Code.InvalidArgument, /name or ID is required/))
   const numbers: bigint[] = []
@@ -406,7 +424,7 @@ test('InjectFault validates the member and the parameters, and a zero duration c
 
 test('before bootstrap a replica serves status, drain and stop, and rejects cluster calls', async (t) => {
   const { url, told: recorded, seen } = await startFixture(t)
-  recorded.memberOperations = false
+  recorded.isMember = false
   const cluster = client(url)
   assert.equal((await cluster.status({})).name, 'r0')
   assert.equal((await cluster.drain({ forMs: 5 })).message, '5 false')
@@ -421,7 +439,7 @@ test('before bootstrap a replica serves status, drain and stop, and rejects clus
     await assert.rejects(call, failsWith(Code.Unavailable, /not a cluster member yet.*no response from r1/))
   await cluster.stop({})
   assert.deepEqual(seen.stops, [false])
-  recorded.memberOperations = true
+  recorded.isMember = true
   const chunks = await Array.fromAsync(cluster.saveSnapshot({}))
   assert.equal(Buffer.concat(chunks.map(({ chunk }) => chunk)).toString(), 'abcdef')
   assert.ok(chunks.every(({ totalBytes }) => totalBytes === 6n))

@@ -11,8 +11,8 @@ import {
   type TokenSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Credential } from '../../swarm/credentials/credentials.ts'
-import { type Credentials, notFound } from './credentials.ts'
 import type { Role } from '../auth/roles.ts'
+import { type Credentials, notFound } from './credentials.ts'
 import { assertChanged } from './errors.ts'
 
 type Handlers = Pick<
@@ -31,7 +31,7 @@ type Handlers = Pick<
 >
 
 export const TOKEN_ROLES: { readonly [R in Role]: TokenRole } = {
-  validator: TokenRole.READER,
+  reader: TokenRole.READER,
   operator: TokenRole.OPERATOR,
   admin: TokenRole.ADMIN,
 }
@@ -125,7 +125,10 @@ const passkeyMessage = (passkey: Credential): MessageInitShape<typeof PasskeySch
   announces: BigInt(passkey.announces),
 })
 
-const keyMessage = (key: Credential): MessageInitShape<typeof KeySchema> => ({ ...commonFields(key), ...lastSeenField(key) })
+const keyMessage = (key: Credential): MessageInitShape<typeof KeySchema> => ({
+  ...commonFields(key),
+  ...lastSeenField(key),
+})
 
 const tokenMessage = (token: Credential): MessageInitShape<typeof TokenSchema> => ({
   ...commonFields(token),

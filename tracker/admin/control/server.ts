@@ -20,10 +20,16 @@ import { acceptDeprecatedNames } from '../../frontend/rpc/aliases.ts'
 import { HandshakeLimiter, KnownNetworks } from '../../replica/transport/handshake-limits.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { Sweeper } from '../../threads/sweeper.ts'
-import { authenticate, type AuthRejection } from '../auth/guard.ts'
+import { type AuthRejection, authenticate } from '../auth/guard.ts'
 import { InvalidTokenLimiter } from '../auth/token-rate-limit.ts'
 import type { PresentedToken, Tokens } from '../auth/tokens.ts'
-import { type AuditRecord, createAuditInterceptor, createAuthorizer, CALLER_KEY, type CallerInfo } from './audit.ts'
+import {
+  type AuditRecord,
+  CALLER_KEY,
+  type CallerInfo,
+  createAuditInterceptor,
+  createAuthorizer,
+} from './audit.ts'
 
 /** Limits for unauthenticated connections: total, per network, and time until the headers are complete. */
 const UNAUTHENTICATED_LIMITS = { max: 64, maxPerNetwork: 32, timeoutMs: 10_000 }
@@ -151,7 +157,7 @@ class ControlListener {
   private readonly unauthenticated = new HandshakeLimiter<Connection>(
     UNAUTHENTICATED_LIMITS,
     ({ socket }, reason) => {
-      this.counts[reason === 'late' ? 'unauthenticatedTimedOut' : 'unauthenticatedEvicted']++
+      this.counts[reason === 'timeout' ? 'unauthenticatedTimedOut' : 'unauthenticatedEvicted']++
       socket.destroy()
     },
     (network) => this.knownNetworks.has(network),
@@ -212,7 +218,8 @@ class ControlListener {
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
       if (first === null) return socket.destroy()
-      if (this.tlsAcceptor === null || first[0] !== TLS_HANDSHAKE_BYTE) this.dispatch(connection, socket, first)
+      if (this.tlsAcceptor === null || first[0] !== TLS_HANDSHAKE_BYTE)
+        this.dispatch(connection, socket, first)
       else
         this.tlsAcceptor.accept(
           socket,
@@ -282,7 +289,12 @@ class ControlListener {
     const { authorization, origin } = request.headers
     const host = (request.headers[':authority'] as string | undefined) ?? request.headers.host
     const headers = { authorization, origin: origin as string | undefined, host }
-    const result = authenticate(headers, (token) => this.options.tokens.authenticate(token), this.names, isPublic)
+    const result = authenticate(
+      headers,
+      (token) => this.options.tokens.authenticate(token),
+      this.names,
+      isPublic,
+    )
     if (result.kind === 'refused') return this.reject(connection, result)
     if (result.kind === 'open') {
       const { ok, reason } = this.options.live()
@@ -298,7 +310,10 @@ class ControlListener {
     return { status: 503, body: { code: 'unavailable', message } }
   }
 
-  private reject(connection: Connection, { status, code, message, isInvalidToken }: AuthRejection): DirectResponse {
+  private reject(
+    connection: Connection,
+    { status, code, message, isInvalidToken }: AuthRejection,
+  ): DirectResponse {
     if (!isInvalidToken) return { status, body: { code, message } }
     this.counts.wrongTokens++
     const { retryAfterSeconds, delayMs } = this.invalidTokens.recordFailure(connection.address)

@@ -2,19 +2,19 @@
 // Raft.
 
 import type { TestContext } from 'node:test'
-import { RATE_LIMITED } from '../../ratelimit/top-talkers.ts'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
-import { EntryApplier } from '../../swarm/machine/apply.ts'
+import { RATE_LIMITED } from '../../ratelimit/top-talkers.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
+import { Tokens } from '../auth/tokens.ts'
 import type { AuditRecord } from './audit.ts'
 import { createChanges, type Propose } from './changes.ts'
 import { clusterRoutes, type StatusMessage } from './cluster.ts'
 import { passkeyMetrics } from './passkey-metrics.ts'
 import { startControlServer } from './server.ts'
-import { Tokens } from '../auth/tokens.ts'
 
 /** Lifecycle stubs for a replica that is always running. */
 export const RUNNING_STUBS = {
@@ -32,7 +32,10 @@ type FixtureOptions = {
   readonly isLeader?: boolean
 }
 
-export async function startFixture(t: TestContext, { level = 4, status = {}, isLeader = true }: FixtureOptions = {}) {
+export async function startFixture(
+  t: TestContext,
+  { level = 4, status = {}, isLeader = true }: FixtureOptions = {},
+) {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
   const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
@@ -54,7 +57,7 @@ export async function startFixture(t: TestContext, { level = 4, status = {}, isL
     share: 0.5,
     fate: RATE_LIMITED,
   }
-  const top = () => ({ networks: [talker], torrents: [], findByName: [] })
+  const top = () => ({ networks: [talker], torrents: [], named: [] })
   const member = {
     top,
     changes,

@@ -77,7 +77,7 @@ const NEVER = new AbortController().signal
 /** Reads the keys in `path`, one per line and trimmed. Rejects with a NetworkKeyError. */
 export async function readNetworkKeys(path: string, signal: AbortSignal = NEVER): Promise<KeyFile> {
   const read = await new SettledFile(path, MAX_KEY_FILE_BYTES).readNow(signal)
-  if (read.kind === 'fault') throw new NetworkKeyError(`network key ${path}: ${read.error}`, read.isTransient)
+  if (read.kind === 'error') throw new NetworkKeyError(`network key ${path}: ${read.error}`, read.isTransient)
   if (read.kind !== 'text') return { path, keys: [], stats: { mode: 0, uid: 0 }, stamp: '' }
   return { path, keys: parseKeys(read.text, path), stats: read.ownership, stamp: read.stamp }
 }
@@ -111,7 +111,15 @@ export class WatchedKeys extends WatchedFile<readonly string[]> {
   constructor({ path, keys, stamp }: Pick<KeyFile, 'path' | 'keys' | 'stamp'>, intervalMs?: number) {
     const parse = (text: string): readonly string[] => parseKeys(text, path)
     const [paths, stamps] = [[path], [stamp]]
-    super({ label: 'network key', paths, maxBytes: MAX_KEY_FILE_BYTES, parse, value: keys, stamps, intervalMs })
+    super({
+      label: 'network key',
+      paths,
+      maxBytes: MAX_KEY_FILE_BYTES,
+      parse,
+      value: keys,
+      stamps,
+      intervalMs,
+    })
   }
 
   /** The current keys. */

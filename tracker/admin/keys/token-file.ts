@@ -35,8 +35,9 @@ export function tokenSourceOf(path: string | undefined, environment: NodeJS.Proc
 
 async function readToken(path: string | null, variable: string, source: string): Promise<string> {
   const read = path === null ? null : await new SettledFile(path, MAX_TOKEN_FILE_BYTES).readNow(NEVER)
-  if (read?.kind === 'fault') throw new UsageError(`--token-file ${path}: ${read.error}`)
+  if (read?.kind === 'error') throw new UsageError(`--token-file ${path}: ${read.error}`)
   const token = (read?.kind === 'text' ? read.text : variable).trim()
-  if (!TOKEN.test(token)) throw new UsageError(`${source} does not contain a valid token; print one with skep ctl token`)
+  if (!TOKEN.test(token))
+    throw new UsageError(`${source} does not contain a valid token; print one with skep ctl token`)
   return token
 }

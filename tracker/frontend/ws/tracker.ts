@@ -12,29 +12,34 @@ import {
   scrapeReply,
   type WebRequest,
 } from '@skep/wire/tracker/web-tracker.ts'
-import { BUSY, CHANGE, DENIED } from '../../swarm/queries/announce.ts'
-import { CLOSE_ALL_SOCKETS, COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../../swarm/table/change.ts'
 import { memberAt, WEBSOCKET_MIN_VERSION } from '../../swarm/peers/socket-owners.ts'
-import type { Store } from '../../swarm/table/store.ts'
+import { BUSY, CHANGE, DENIED } from '../../swarm/queries/announce.ts'
 import { WebAnnouncer, webRecord } from '../../swarm/queries/web-announce.ts'
+import { CLOSE_ALL_SOCKETS, COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../../swarm/table/change.ts'
+import type { Store } from '../../swarm/table/store.ts'
 import { APPLIED, REFUSED } from '../../threads/outcome.ts'
 import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
 import { RECORD_WORDS, WordRing } from '../../threads/ring.ts'
 import { type Control, STOPPING } from '../../threads/state.ts'
-import type { WebCounts } from './connection/counters.ts'
 import { ChangeLimiter } from './change-limit.ts'
-import { NO_OFFERS, offersOf, WaitingOffers } from './offers.ts'
-import { WebPasskeys } from './passkeys.ts'
+import type { WebCounts } from './connection/counters.ts'
 import {
   type AnnouncedState,
-  type WebPeer,
-  type PeerRegistry,
   type Client,
   hasRecentSignalFrom,
   noteSignalFrom,
+  type PeerRegistry,
+  type WebPeer,
 } from './connection/peer-registry.ts'
-import { CANNOT_STORE, COMMIT_TIMED_OUT, clusterVersionMessage, RATE_LIMITED_MESSAGE } from './failure-messages.ts'
+import {
+  CANNOT_STORE,
+  COMMIT_TIMED_OUT,
+  clusterVersionMessage,
+  RATE_LIMITED_MESSAGE,
+} from './failure-messages.ts'
+import { NO_OFFERS, offersOf, WaitingOffers } from './offers.ts'
+import { WebPasskeys } from './passkeys.ts'
 
 /**
  * Maximum announce interval in seconds. It is short because a browser meets other peers only through
@@ -125,7 +130,7 @@ export class WebTracker {
     this.nowMs = nowMs
     counts.messages++
     const request = readWebRequest(text)
-    if (request.kind === 'fault') {
+    if (request.kind === 'error') {
       counts.refusedMessages++
       client.send(failureReply(request.reason, request.action, request.infoHash))
       return
@@ -203,12 +208,15 @@ export class WebTracker {
       const hasOtherConnection = peer !== undefined && !registry.unregister(peer, client)
       this.writeRecord(LEAVE, seeder ? SEEDER : 0, key, request)
       if (!hasOtherConnection) this.awaitCommit(client, key, true, NO_OFFERS, nowMs)
-      else if (this.announcer.buildResponse(this.record, 0, 0)) this.reply(client, key, NO_OFFERS)
+      else if (this.announcer.buildWebResponse(this.record, 0, 0)) this.reply(client, key, NO_OFFERS)
       return
     }
     const flags = event === 'completed' ? COMPLETED : event === 'started' ? STARTED : 0
     this.writeRecord(PUT, flags | (seeder ? SEEDER : 0), key, request)
-    const decision = this.announcer.announce(this.record, offers.length === 0 ? 0 : offers.length + SPARE_PEERS)
+    const decision = this.announcer.announceWeb(
+      this.record,
+      offers.length === 0 ? 0 : offers.length + SPARE_PEERS,
+    )
     if (decision === DENIED) {
       this.deny(client, request)
       return
@@ -312,7 +320,7 @@ export class WebTracker {
   private deliverToAll(key: string, from: string, text: string): void {
     this.writeRecord(PUT, 0, key)
     const { ownerBit } = this.announcer
-    const owners: owners = this.announcer.ownersOf(this.record)
+    const owners = this.announcer.ownersOf(this.record)
     let delivered = this.deliverLocally(key, from, text, true)
     for (let remaining = owners & ~ownerBit; remaining !== 0; remaining &= remaining - 1)
       delivered = this.deliverRemotely(remaining & -remaining, key, from, text) || delivered
@@ -375,7 +383,8 @@ export class WebTracker {
       const { key, activeClient, state = null } = departed
       if (i >= capacity) left.push(departed)
       else if (this.options.registry.get(key) === undefined) {
-        if (activeClient !== undefined) this.passkeys.rejectionReason(activeClient.credential, [key.slice(0, 20)])
+        if (activeClient !== undefined)
+          this.passkeys.rejectionReason(activeClient.credential, [key.slice(0, 20)])
         this.writeRecord(LEAVE, 0, key, state)
         if (!this.awaitCommit(null, key, true, NO_OFFERS, nowMs)) left.push(departed)
       }
@@ -420,7 +429,7 @@ export class WebTracker {
     if (!change.isLeave && announcer.isDenied(changes.words, changes.at(sequence))) {
       this.options.counts.refusedAccess++
       this.failKey(client, key, 'info_hash not allowed')
-    } else if (announcer.buildResponse(changes.words, changes.at(sequence), want)) {
+    } else if (announcer.buildWebResponse(changes.words, changes.at(sequence), want)) {
       const reason = this.passkeys.checkAfterCommit(changes.words, changes.at(sequence), announcer.isKnown)
       if (reason === '') this.reply(client, key, offers)
       else {

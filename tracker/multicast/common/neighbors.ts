@@ -33,7 +33,10 @@ export type NeighborResult = 'new' | 'known' | 'duplicate' | 'unproven' | 'own'
 export class NeighborTable {
   private readonly createSessionId: () => string
   private readonly sessions = new Map<string, Session>()
-  private readonly neighbors = new Map<string, { readonly neighbour: Neighbor; readonly lastSeenMs: number }>()
+  private readonly neighbors = new Map<
+    string,
+    { readonly neighbour: Neighbor; readonly lastSeenMs: number }
+  >()
   private session = ''
   private previousSession = ''
   private sessionSinceMs = Number.NEGATIVE_INFINITY
@@ -55,13 +58,21 @@ export class NeighborTable {
     const heardSessions = [...this.sessions]
       .filter(([, { lastSeenMs }]) => nowMs - lastSeenMs < NEIGHBOR_TIMEOUT_MS)
       .map(([session]) => session)
-    return { session: this.session, counter: ++this.counter, seenSessions: heardSessions.slice(-MAX_SEEN_SESSIONS) }
+    return {
+      session: this.session,
+      counter: ++this.counter,
+      seenSessions: heardSessions.slice(-MAX_SEEN_SESSIONS),
+    }
   }
 
-  take({ neighbor, session, counter, seenSessions }: NeighborMessage, nowMs: number): NeighborResult {
+  receive({ neighbor, session, counter, seenSessions }: NeighborMessage, nowMs: number): NeighborResult {
     if (session === this.session || session === this.previousSession) return 'own'
     if (!this.checkReplayWindow(session, counter, nowMs)) return 'duplicate'
-    if (!seenSessions.includes(this.own) && (this.before === '' || !seenSessions.includes(this.before))) return 'unproven'
+    if (
+      !seenSessions.includes(this.session) &&
+      (this.previousSession === '' || !seenSessions.includes(this.previousSession))
+    )
+      return 'unproven'
     const known = this.neighbors.has(neighbor.name)
     this.neighbors.set(neighbor.name, { neighbour: neighbor, lastSeenMs: nowMs })
     return known ? 'known' : 'new'

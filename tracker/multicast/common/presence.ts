@@ -11,9 +11,9 @@ import {
   type SealingKey,
 } from '@skep/wire/tracker/neighbor.ts'
 import type { Counts } from './counters.ts'
-import type { ReplicaState } from './replica-state.ts'
 import type { Link } from './links.ts'
 import { NeighborTable } from './neighbors.ts'
+import type { ReplicaState } from './replica-state.ts'
 
 /** How long an encoded discovery response is cached. */
 const RESPONSE_CACHE_MS = 1000
@@ -31,7 +31,11 @@ export type PresenceOptions = {
 export class Presence {
   private readonly options: PresenceOptions
   private readonly neighbors = new NeighborTable(() => randomBytes(SESSION_BYTES).toString('hex'))
-  private readonly responses: { readonly state: ReplicaState; readonly atMs: number; readonly bytes: Uint8Array }[] = []
+  private readonly responses: {
+    readonly state: ReplicaState
+    readonly atMs: number
+    readonly bytes: Uint8Array
+  }[] = []
 
   constructor(options: PresenceOptions) {
     this.options = options
@@ -45,7 +49,10 @@ export class Presence {
     const [key] = keys()
     const own = this.ownNeighbor()
     if (own === null || key === undefined) return null
-    return encodeNeighbor(state()!.clusterId, key, { neighbor: own, ...this.neighbors.nextSessionFields(nowMs) })
+    return encodeNeighbor(state()!.clusterId, key, {
+      neighbor: own,
+      ...this.neighbors.nextSessionFields(nowMs),
+    })
   }
 
   /**
@@ -55,13 +62,13 @@ export class Presence {
   receive(bytes: Uint8Array, nowMs: number): boolean {
     const { counts, state, keys, onForeignCluster } = this.options
     const decoded = decodeNeighbor(bytes, state()?.clusterId ?? '', keys())
-    if (decoded.kind === 'said') {
+    if (decoded.kind === 'message') {
       const result = this.neighbors.receive(decoded.message, nowMs)
       if (result === 'duplicate') counts.replayed++
       return result === 'new' || result === 'unproven'
     }
-    counts[decoded.kind === 'stranger' ? 'otherCluster' : 'unsealed']++
-    if (decoded.kind === 'stranger' && state() !== null) onForeignCluster(decoded.cluster)
+    counts[decoded.kind === 'other-cluster' ? 'otherCluster' : 'unsealed']++
+    if (decoded.kind === 'other-cluster' && state() !== null) onForeignCluster(decoded.cluster)
     return false
   }
 

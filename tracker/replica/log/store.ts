@@ -19,7 +19,7 @@ import { checkLog, sealSnapshot } from './check.ts'
 import type { KeyValue, LogDisk, Pair } from './disk.ts'
 import type { LogBatch, LogStore, SnapshotRecord } from './log.ts'
 import { isDiskFullError, LogDamaged, LogWriteFailed } from './log.ts'
-import type { Meta, LogPosition } from './record.ts'
+import type { LogPosition, Meta } from './record.ts'
 import {
   ENTRY_HEADER_BYTES,
   encodeMark,
@@ -109,7 +109,12 @@ class Log implements LogStore {
     this.store = store
     this.options = options
     const g = options.group
-    this.keys = { meta: metaKey(g), snapshot: snapshotKey(g), identity: identityKey(g), incarnations: incarnationsKey(g) }
+    this.keys = {
+      meta: metaKey(g),
+      snapshot: snapshotKey(g),
+      identity: identityKey(g),
+      incarnations: incarnationsKey(g),
+    }
     this.bootNumber = disk.bootNumber()
     this.meta = found.meta
     this.tail = found.meta.last
@@ -122,7 +127,10 @@ class Log implements LogStore {
     this.batchAtOpen = found.meta.batch
     this.syncedBatch = found.mark?.batch ?? 0
     const mark = found.mark
-    this.uncleanShutdown = mark?.allowUnsyncedWrites === true && !mark.cleanShutdown && (mark.bootNumber !== this.bootNumber || this.bootNumber === 0)
+    this.uncleanShutdown =
+      mark?.allowUnsyncedWrites === true &&
+      !mark.cleanShutdown &&
+      (mark.bootNumber !== this.bootNumber || this.bootNumber === 0)
   }
 
   /**
@@ -264,7 +272,7 @@ class Log implements LogStore {
     const onWritten = (): void => {
       this.incarnations = value
     }
-    return this.run([{ key: this.keys.lives, value }], [], sync, (m) => m, onWritten)
+    return this.run([{ key: this.keys.incarnations, value }], [], sync, (m) => m, onWritten)
   }
 
   createSnapshot: LogStore['createSnapshot'] = (at, adopt) =>
@@ -362,7 +370,10 @@ class Log implements LogStore {
     return keys
   }
 
-  private encode(entries: readonly Entry[], after: LogPosition): { puts: Pair[]; sizes: number[]; last: LogPosition } {
+  private encode(
+    entries: readonly Entry[],
+    after: LogPosition,
+  ): { puts: Pair[]; sizes: number[]; last: LogPosition } {
     let bytes = 0
     for (const e of entries) bytes += ENTRY_HEADER_BYTES + e.data.byteLength
     if (this.running || this.jobs.length > 0) this.buffer = Buffer.allocUnsafe(bytes)
@@ -372,7 +383,8 @@ class Log implements LogStore {
     let last = after
     let at = 0
     for (const e of entries) {
-      if (e.index !== last.index + 1) throw new RangeError(`entries must be consecutive: got entry ${e.index} after entry ${last.index}`)
+      if (e.index !== last.index + 1)
+        throw new RangeError(`entries must be consecutive: got entry ${e.index} after entry ${last.index}`)
       const crc = putEntry(this.buffer, at, e, last.crc)
       const end = at + ENTRY_HEADER_BYTES + e.data.byteLength
       puts.push({ key: entryKey(this.options.group, e.index), value: this.buffer.subarray(at, end) })

@@ -7,22 +7,29 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { BatchWriter, type BootstrapRecord, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
-import { allocate, C_COUNTERS, C_HASH_KEY, C_ID_KEYS, limitsFor, RECORD } from '../../swarm/table/layout.ts'
-import { SwarmMachine } from '../../swarm/machine/machine.ts'
-import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
+import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { rehashSnapshot, reidentifySnapshot, withoutKeys } from '../../swarm/machine/backup-conversion.ts'
+import { SwarmMachine } from '../../swarm/machine/machine.ts'
+import { allocate, C_COUNTERS, C_HASH_KEY, C_ID_KEYS, limitsFor, RECORD } from '../../swarm/table/layout.ts'
+import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
+import { directoryOf } from '../directory/directory.ts'
+import { MembersMachine } from '../directory/members-machine.ts'
 import { OPTIONS } from '../log/log.case.ts'
 import type { LogStore } from '../log/log.ts'
 import { type MemoryDisk, memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
 import { decodeIdentity, nextBootstrapStep } from '../membership/bootstrap/decide.ts'
-import { directoryOf } from '../directory/directory.ts'
-import { MembersMachine } from '../directory/members-machine.ts'
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
-import { checkExport, BackupDamaged, encodeBackup, readFilePieces, restoreBackup, writeBackup } from './export.ts'
+import {
+  BackupDamaged,
+  checkExport,
+  encodeBackup,
+  readFilePieces,
+  restoreBackup,
+  writeBackup,
+} from './export.ts'
 
 const FROM = '0123456789abcdef0123456789abcdef'
 const TO = 'fedcba9876543210fedcba9876543210'
@@ -204,7 +211,7 @@ test('an interrupted restore prevents startup and can be repeated', async () => 
     level: 1,
     probeResults: new Map(),
   })
-  assert.equal(step.kind, 'refuse')
+  assert.equal(step.kind, 'fail')
   assert.match('reason' in step ? step.reason : '', /restore` again, or delete/)
   const done = await restoring(file, after.crash())
   assert.equal(decodeIdentity(done.identity!, 2).phase, undefined)

@@ -9,7 +9,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
 import { loadCore, RaftPanic } from '@skep/raft'
 import { type DataDirError, folderError } from '../../admin/keys/data-dir.ts'
-import type { BootstrapRecord as BirthRecord } from '../../swarm/entries/entry.ts'
+import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocate, type Limits, limitsFor } from '../../swarm/table/layout.ts'
 import { IncarnationRejected } from '../directory/incarnations.ts'
@@ -56,7 +56,7 @@ const main = async (): Promise<void> => {
   const core = await loadCore({ memoryLimitBytes: CORE_BYTES, touch: true })
   core.warmUp()
   throwIfStopped()
-  const buffers = allocate((identity.birth as BirthRecord).limits, process.arch === 'x64')
+  const buffers = allocate((identity.birth as BootstrapRecord).limits, process.arch === 'x64')
   const directory = firstDirectory(identity)
   await runMember({ options, emit, log, diskDelay, core, identity, directory, buffers, network }, port)
 }
@@ -102,7 +102,7 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
     randomWord: () => randomBytes(4).readInt32LE(),
     maxClusterVersion: MAX_CLUSTER_VERSION,
     createBootstrapRecord: newBootstrapRecord,
-    checkCompatibility: (record) => capacityError((record as BirthRecord).limits),
+    checkCompatibility: (record) => capacityError((record as BootstrapRecord).limits),
     restore: options.restoreFrom ? createRestoreStep(options.restoreFrom, options, log, capacityError) : null,
     pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
     onStatus: (message) => emit({ kind: 'note', message }),
@@ -130,7 +130,7 @@ const certificatesOf = ({ certificates, replicaPort }: ClusterOptions): Certific
   return { pem: () => pem!, port, portOffset: port - replicaPort, required }
 }
 
-const newBootstrapRecord = (clusterId: string, clusterVersion: number): BirthRecord => {
+const newBootstrapRecord = (clusterId: string, clusterVersion: number): BootstrapRecord => {
   const words = new Int32Array(new Uint8Array(randomBytes(28)).buffer)
   return {
     clusterId,
@@ -166,7 +166,11 @@ const kindOf = (error: unknown): FailureKind => {
   if (error instanceof LogLocked) return 'locked'
   if (error instanceof LogFormatUnsupported) return 'format'
   if (error instanceof BootstrapStopped) return 'stopped'
-  if (error instanceof BootstrapError || error instanceof IdentityTooNew || error instanceof ClusterVersionUnsupported)
+  if (
+    error instanceof BootstrapError ||
+    error instanceof IdentityTooNew ||
+    error instanceof ClusterVersionUnsupported
+  )
     return 'refused'
   if (error instanceof IncarnationRejected) return 'copy'
   if (error instanceof RaftPanic) return 'panic'

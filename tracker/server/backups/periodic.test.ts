@@ -22,7 +22,7 @@ function setUp(t: TestContext, backupDir: string, backupKeep = 2) {
   let count = 0
   const waiting = new Map<number, () => void>()
   const replica = {
-    save: async () => {
+    backup: async () => {
       count++
       waiting.get(count)?.()
       const text = `save ${count}`

@@ -9,7 +9,7 @@ import { listingToken } from '../../admin/keys/network-key.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
-type Keys = { readonly keys: readonly string[]; subscribe(take: (keys: readonly string[]) => void): void }
+type Keys = { readonly keys: readonly string[]; subscribe(onChange: (keys: readonly string[]) => void): void }
 
 export class ApiAuthenticator {
   private readonly tokens: Pick<Tokens, 'authenticate'>
@@ -24,7 +24,7 @@ export class ApiAuthenticator {
       this.listingDigests = now.map((key) => digestOf(listingToken(key)))
     }
     onChange(keys.keys)
-    keys.subscribe(take)
+    keys.subscribe(onChange)
   }
 
   /**
@@ -35,7 +35,10 @@ export class ApiAuthenticator {
     if (authorization === '') return 'anybody'
     const bearerToken = parseBearerToken(authorization) ?? ''
     // Always check both kinds of token, regardless of which one matches.
-    const [token, isListingToken] = [this.tokens.authenticate(bearerToken), includesDigest(digestOf(bearerToken), this.listingDigests)]
+    const [token, isListingToken] = [
+      this.tokens.authenticate(bearerToken),
+      includesDigest(digestOf(bearerToken), this.listingDigests),
+    ]
     if (token !== null) return hasRole(token.caller.role, 'operator') ? 'write' : 'read'
     if (isListingToken) return 'read'
     return this.invalidTokens.recordFailure(address).retryAfterSeconds === 0 ? 'wrong' : 'wrong again'

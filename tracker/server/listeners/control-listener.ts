@@ -85,7 +85,7 @@ class ControlListener implements ControlledReplica {
     this.log = log.level === 'silent' ? log : log.child({}, { level: 'info' })
     const onChange = (now: readonly string[]): void => this.tokens.setRoot(now.map(controlToken))
     onChange(keys.keys)
-    keys.subscribe(take)
+    keys.subscribe(onChange)
   }
 
   /** Resolves when a stop or start is requested through the control API. */
@@ -150,7 +150,10 @@ class ControlListener implements ControlledReplica {
     this.log.info({ audit: true, ...record }, 'control API request')
     const result = outcome === 'done' ? '' : `: ${outcome}`
     // Do not replicate denied attempts: an unauthorized caller must not cause disk writes on every replica.
-    this.runningMember?.replica.note(`${description} from ${from}: ${what}${result}`, outcome !== 'permission_denied')
+    this.runningMember?.replica.note(
+      `${description} from ${from}: ${what}${result}`,
+      outcome !== 'permission_denied',
+    )
   }
 
   /** Returns the control server's counters. */
@@ -182,8 +185,7 @@ class ControlListener implements ControlledReplica {
     const own = { networkKeys, certificates, draining: this.draining }
     const warnings = [this.keys, ...this.watchedFiles].flatMap(
       (file: WatchedResource) =>
-        file.warnings?.() ??
-        (file.error === '' ? [] : [`${file.error}. The previous content stays active`]),
+        file.warnings?.() ?? (file.error === '' ? [] : [`${file.error}. The previous content stays active`]),
     )
     warnings.push(...(this.tls?.certificate.warnings() ?? []), ...(this.server?.warnings() ?? []))
     if (this.runningMember === null)
@@ -253,7 +255,8 @@ export async function openControlListener(
     live: () => listener.live(),
     passkeyMetrics: () =>
       passkeyMetrics(
-        (slot) => listener.memberOperations()?.changes.credentials.page('passkey', slot) ?? { found: [], next: 0 },
+        (slot) =>
+          listener.memberOperations()?.changes.credentials.page('passkey', slot) ?? { found: [], next: 0 },
       ),
   })
   listener.server = server

@@ -7,11 +7,11 @@ import type { AccessFiles } from '../../admin/access/lists.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { openReplica, ReplicaFailed, type ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
-import type { OpenControlListener } from '../listeners/control-listener.ts'
 import { bootstrapSettingsOf, clusterOptionsOf, controlAddressOf, withStartupSignal } from '../components.ts'
+import type { OpenControlListener } from '../listeners/control-listener.ts'
+import { openStartupServer } from '../listeners/joining-server.ts'
 import { openPeersFile } from './peers-file.ts'
 import { openReplicaTls } from './replica-tls.ts'
-import { openStartupServer } from '../listeners/joining-server.ts'
 
 export type MemberStartupOptions = {
   readonly config: TrackerConfig
@@ -38,7 +38,7 @@ export async function openMember(
   const { config, hosts, version, log, controlListener, control, producers, relays } = options
   const { keys } = controlListener
   const seedAddresses = await openPeersFile(config.peersFile, options.signal)
-  if (seedAddresses !== null) door.watch(seedAddresses)
+  if (seedAddresses !== null) controlListener.watch(seedAddresses)
   const certificates = await openReplicaTls(config, options.signal)
   if (certificates !== null) controlListener.watch(certificates)
   controlListener.replicaTls = certificates
@@ -48,7 +48,8 @@ export async function openMember(
   })
   const startupServer = openStartupServer({
     ...{ hosts, port: config.httpPort, pendingReason: () => controlListener.pendingReason() },
-    opened: (http) => log.info({ http, control: controlListener.port }, `waiting: ${controlListener.pendingReason()}`),
+    opened: (http) =>
+      log.info({ http, control: controlListener.port }, `waiting: ${controlListener.pendingReason()}`),
   })
   const onStatus = (reason: string): void => {
     controlListener.setPendingReason(reason)
@@ -57,7 +58,7 @@ export async function openMember(
   const own = { version, controlAddress: controlAddressOf(config, controlListener.port), onStatus }
   const watched = { keys, seedAddresses, certificates }
   const cluster = clusterOptionsOf(config, keys.keys, seedAddresses?.value ?? null, certificates?.pem ?? null)
-  const bootstrap = { birthSettings: bootstrapSettingsOf(config), control, producers, relays, cluster }
+  const bootstrap = { bootstrapSettings: bootstrapSettingsOf(config), control, producers, relays, cluster }
   const until = AbortSignal.any([options.signal, controlListener.stopSignal])
   const opening = withStartupSignal(until, (signal) =>
     openReplica({ ...config, ...bootstrap, ...own, ...watched, signal }),

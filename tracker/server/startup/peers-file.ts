@@ -24,14 +24,13 @@ export function parsePeers(text: string, path: string): readonly string[] {
   }
   if (!Array.isArray(all)) return fail('expected an array such as ["10.0.0.1:5560", "10.0.0.2:5560"]')
   if (all.length === 0) return fail('the array is empty: at least one address is needed')
-  if (all.length > MAX_PEERS) return fail(`the array has ${all.length} entries, but the limit is ${MAX_PEERS}`)
+  if (all.length > MAX_PEERS)
+    return fail(`the array has ${all.length} entries, but the limit is ${MAX_PEERS}`)
   const addresses = all.map((entry: unknown, i) =>
     parseEntry(entry, (problem) => fail(`entry ${i + 1}: ${problem}`)),
   )
   const duplicate = addresses.findIndex((address, i) => addresses.indexOf(address) !== i)
-  return duplicate < 0
-    ? addresses
-    : fail(`entry ${duplicate + 1}: ${addresses[duplicate]} is listed twice`)
+  return duplicate < 0 ? addresses : fail(`entry ${duplicate + 1}: ${addresses[duplicate]} is listed twice`)
 }
 
 function parseEntry(entry: unknown, fail: (problem: string) => never): string {
@@ -47,7 +46,8 @@ function parseEntry(entry: unknown, fail: (problem: string) => never): string {
   if (unknownField !== undefined)
     return fail(`unknown field ${quote(unknownField)}: expected "name" or "address"`)
   // The name is only documentation. Each replica reports its own name.
-  if (name !== undefined && typeof name !== 'string') return fail(`"name" must be a string, not ${quote(name)}`)
+  if (name !== undefined && typeof name !== 'string')
+    return fail(`"name" must be a string, not ${quote(name)}`)
   if (typeof address !== 'string') return fail('"address" is required: the host:port of a replica')
   return parseEntry(address, fail)
 }
@@ -62,7 +62,7 @@ export async function openPeersFile(
 ): Promise<WatchedFile<readonly string[]> | null> {
   if (path === null) return null
   const found = await new SettledFile(path, MAX_FILE_BYTES).readNow(signal)
-  if (found.kind === 'fault') throw new ReplicaFailed('refused', `peers file ${path}: ${found.error}`)
+  if (found.kind === 'error') throw new ReplicaFailed('refused', `peers file ${path}: ${found.error}`)
   if (found.kind !== 'text') throw new ReplicaFailed('stopped', 'stopped during startup')
   const parse = (text: string): readonly string[] => parsePeers(text, path)
   try {

@@ -24,7 +24,9 @@ export class XdpSetup {
   take(): XdpAttachment | null {
     const { attachment } = this
     this.attachment = null
-    if (attachment !== null) this.error = 'the replica was restarted from standby, and only a new process has the required capabilities'
+    if (attachment !== null)
+      this.error =
+        'the replica was restarted from standby, and only a new process has the required capabilities'
     return attachment
   }
 }
@@ -37,14 +39,22 @@ export async function setUpXdp(
 ): Promise<XdpSetup | null> {
   if (config.udpEngine !== 'xdp') return null
   try {
-    const { becomeWithout, handedPlace } = await import('../../frontend/udp/xdp/capabilities.ts')
-    const attachment = handedPlace(process.env)
+    const { attachAndReexec, inheritedAttachment } = await import('../../frontend/udp/xdp/capabilities.ts')
+    const attachment = inheritedAttachment(process.env)
     if (attachment !== null) return new XdpSetup(attachment, '')
-    if (process.connected) throw new Error('the process cannot re-execute itself, because its parent is connected through an IPC channel')
-    if (file !== null && !statSync(file).isFile()) throw new Error(`${file} is not a regular file, so it cannot be read again after the process re-executes itself`)
+    if (process.connected)
+      throw new Error(
+        'the process cannot re-execute itself, because its parent is connected through an IPC channel',
+      )
+    if (file !== null && !statSync(file).isFile())
+      throw new Error(
+        `${file} is not a regular file, so it cannot be read again after the process re-executes itself`,
+      )
     // Restore the user's umask, which the re-executed process reads before it sets its own.
     const previousUmask = process.umask(usersUmask)
-    await becomeWithout(config.udpInterface!, config.udpPort, signal).finally(() => process.umask(previousUmask))
+    await attachAndReexec(config.udpInterface!, config.udpPort, signal).finally(() =>
+      process.umask(previousUmask),
+    )
     return null
   } catch (error) {
     return new XdpSetup(null, (error as Error).message)

@@ -57,7 +57,7 @@ export type TableStats = {
  * State of an active certificate: its expiry in Unix milliseconds, and why its current files could not be
  * loaded ('' if they were).
  */
-export type CertificateFigures = { readonly expiresAt: number; readonly error: string }
+export type CertificateState = { readonly expiresAt: number; readonly error: string }
 
 export type MetricSources = {
   readonly version: string

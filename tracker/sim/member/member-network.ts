@@ -2,11 +2,12 @@
 // of sockets. Frames use the real encoding, and connections and admission follow simplified versions of the
 // real rules. TLS is not simulated.
 
-import { numberOfAddress } from '../host.ts'
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
+import { type AdvertisedAddress, AdvertisedAddresses } from '../../replica/directory/advertised-addresses.ts'
 import type { Directory } from '../../replica/directory/directory.ts'
 import { UnknownMembers } from '../../replica/membership/unknown-members.ts'
-import { type AdvertisedAddress, AdvertisedAddresses } from '../../replica/directory/advertised-addresses.ts'
+import type { NetworkHandler } from '../../replica/thread/common/network.ts'
+import { FrameWriter } from '../../replica/transport/frame-writer.ts'
 import { raftType, WireClock } from '../../replica/transport/frames/echo.ts'
 import {
   BATCH,
@@ -22,16 +23,24 @@ import {
   type Stamp,
   writeHeader,
 } from '../../replica/transport/frames/frame.ts'
-import { encodeBatchHead, type IncarnationInfo, type Rejection } from '../../replica/transport/frames/frame-body.ts'
+import {
+  encodeBatchHead,
+  type IncarnationInfo,
+  type Rejection,
+} from '../../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
-import { FrameWriter } from '../../replica/transport/frame-writer.ts'
-import type { StreamConnection } from '../../replica/transport/stream.ts'
 import { APPENDS, BULK, type LocalIdentity, type StreamOut } from '../../replica/transport/frames/types.ts'
-import type { NetworkHandler } from '../../replica/thread/common/network.ts'
+import type { StreamConnection } from '../../replica/transport/stream.ts'
 import { canarySections } from '../canaries.ts'
-import { type Frame, KEEPALIVE_MS, MAX_MISSED_KEEPALIVES, type NodeEnvironment } from '../host.ts'
-import { isStream, Streams } from './streams.ts'
 import { FIRST_NON_RAFT_TYPE } from '../env/trace.ts'
+import {
+  type Frame,
+  KEEPALIVE_MS,
+  MAX_MISSED_KEEPALIVES,
+  type NodeEnvironment,
+  numberOfAddress,
+} from '../host.ts'
+import { isStream, Streams } from './streams.ts'
 
 /** The identity and incarnation of a message's sender. */
 type Sender = {
@@ -95,7 +104,9 @@ export class SimulatedNetwork {
   private digest = clusterDigest('')
   private readonly unknownMembers = new UnknownMembers()
   private readonly advertisedAddresses = new AdvertisedAddresses((advertised) =>
-    this.environment.canary === 'records-copy-address' ? 'counts' : (this.handler.incarnationState?.(advertised) ?? 'open'),
+    this.environment.canary === 'records-copy-address'
+      ? 'current'
+      : (this.handler.incarnationState?.(advertised) ?? 'unconfirmed'),
   )
   private directory: Directory | null = null
   /** Node numbers of the peers, by member ID. */
@@ -119,7 +130,14 @@ export class SimulatedNetwork {
     this.clock = new WireClock(environment.clock.now(), environment.random.unit())
     this.handler = { ...NO_MEMBER_HANDLER, onQuery: query }
     const { name, address, startCount } = environment
-    this.self = { clusterId: '', id: 0, name, address, maxClusterVersion: environment.maxClusterVersion, incarnation: startCount }
+    this.self = {
+      clusterId: '',
+      id: 0,
+      name,
+      address,
+      maxClusterVersion: environment.maxClusterVersion,
+      incarnation: startCount,
+    }
     this.writer = new FrameWriter(this.self, this.clock, () => environment.clock.now(), {
       stamp: (_group, to, stamp) => this.handler.stamp(to, stamp),
     })
@@ -215,7 +233,8 @@ export class SimulatedNetwork {
       case 'refused':
         // A rejected member has no connection, so its streams end.
         this.streams.refused(sent.sender.id)
-        if (sent.nonce === this.writer.self.incarnationInfo?.nonce) this.handler.refused(sent.sender.id, sent.refusal)
+        if (sent.nonce === this.writer.self.incarnationInfo?.nonce)
+          this.handler.refused(sent.sender.id, sent.refusal)
         break
       case 'question':
         void this.answer(from, sent.number, sent.bytes)
@@ -251,9 +270,21 @@ export class SimulatedNetwork {
     // Drop messages that arrive after the sender's connections have closed.
     if (known && admitted.left) return false
     const other =
-      known || admitted === undefined || admitted.left || nowMs - admitted.lastContactMs > DEAD_MS ? null : admitted
+      known || admitted === undefined || admitted.left || nowMs - admitted.lastContactMs > DEAD_MS
+        ? null
+        : admitted
     const hello = {
-      ...{ clusterId: '', from: id, to: this.id, name, address, channel: 0, level: clusterVersion, incarnation, dial: 1 },
+      ...{
+        clusterId: '',
+        from: id,
+        to: this.id,
+        name,
+        address,
+        channel: 0,
+        level: clusterVersion,
+        incarnation,
+        dial: 1,
+      },
       ...(start === undefined || known ? {} : { life: start }),
     }
     const rival = other === null ? null : { alive: other.aliveForNonce === start?.nonce }
@@ -262,7 +293,8 @@ export class SimulatedNetwork {
       const shouldNotify =
         INCARNATION_CODES.includes(rejection.code) ||
         (rejection.code === 'removed member' && from !== environment.number)
-      if (shouldNotify) this.datagram(from, REJECTIONS, { kind: 'refused', refusal: rejection, nonce: start?.nonce })
+      if (shouldNotify)
+        this.datagram(from, REJECTIONS, { kind: 'refused', refusal: rejection, nonce: start?.nonce })
       if (rejection.code === 'held' && other !== null && start !== undefined)
         this.datagram(other.number, PINGS, { kind: 'ping', nonce: start.nonce })
       return false
@@ -279,7 +311,8 @@ export class SimulatedNetwork {
     this.recordAdmitted(from, sender)
     if (start !== undefined && !known)
       this.record({ id, address, incarnation: start.incarnation, nonce: start.nonce, seen: true })
-    if (directory !== null && this.unknownMembers.recordConnection(directory, hello)) this.follow(directory, this.id)
+    if (directory !== null && this.unknownMembers.recordConnection(directory, hello))
+      this.follow(directory, this.id)
     return true
   }
 
@@ -373,12 +406,27 @@ export class SimulatedNetwork {
   private datagram(to: number, type: number, content: Content): void {
     if (to === 0) return
     const reply = content.kind !== 'question'
-    this.environment.send(to, { ...this.from(), ...content, label: [type, 0, 0, 0], channel: null, reply } as Sent)
+    this.environment.send(to, {
+      ...this.from(),
+      ...content,
+      label: [type, 0, 0, 0],
+      channel: null,
+      reply,
+    } as Sent)
   }
 
   private from(): { sender: Sender } {
     const { name, address, startCount, maxClusterVersion: clusterVersion } = this.environment
-    return { sender: { id: this.id, name, address, startCount, clusterVersion, start: this.writer.self.incarnationInfo } }
+    return {
+      sender: {
+        id: this.id,
+        name,
+        address,
+        startCount,
+        clusterVersion,
+        start: this.writer.self.incarnationInfo,
+      },
+    }
   }
 
   /** Called when a connection breaks. Frames sent on it may have been lost. */

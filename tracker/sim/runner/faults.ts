@@ -152,9 +152,16 @@ export class Faults {
     this.active++
     // Isolate the leader long enough for another to be elected while it still considers itself the leader.
     const usurped = kind === 'isolateLeader' && this.random.chance(0.5)
-    const lasts = usurped ? LEADER_REPLACEMENT_MS + this.random.below(LEADER_REPLACEMENT_MS) : this.drawDuration()
+    const lasts = usurped
+      ? LEADER_REPLACEMENT_MS + this.random.below(LEADER_REPLACEMENT_MS)
+      : this.drawDuration()
     // Two-phase faults must last long enough for their second phase to be undone too.
-    const ms = kind === 'doubleElection' ? DOUBLE_ELECTION_MS : kind === 'earlyVote' ? 2 * EARLY_VOTE_MS + lasts : lasts
+    const ms =
+      kind === 'doubleElection'
+        ? DOUBLE_ELECTION_MS
+        : kind === 'earlyVote'
+          ? 2 * EARLY_VOTE_MS + lasts
+          : lasts
     this.cluster.clock.after(ms, () => {
       this.active--
       if (!this.stopped) end()
@@ -231,7 +238,8 @@ export class Faults {
         this.changeMembers()
         return this.pollUntil(
           () => cluster.leader() !== 0 && cluster.node(cluster.leader()).member!.joint,
-          () => (random.chance(0.3) ? this.crash(cluster.nodesWithDisk(), 'power') : this.forceLeaderChange()),
+          () =>
+            random.chance(0.3) ? this.crash(cluster.nodesWithDisk(), 'power') : this.forceLeaderChange(),
         )
     }
   }
@@ -463,9 +471,9 @@ export class Faults {
     const { cluster } = this
     const leader = cluster.leader()
     if (leader === 0) return false
-    const { voterSets, others, level: clusterVersion } = cluster.node(leader).member!
+    const { voterSets, others, isFullyApplied } = cluster.node(leader).member!
     // An unapplied entry may be removing a member, which would leave fewer.
-    if (!clusterVersion) return false
+    if (!isFullyApplied) return false
     const isLeft = (n: number): boolean => n !== one && !cluster.node(n).lost
     return ![...voterSets, others].some((all) => 2 * all.filter(isLeft).length <= all.length)
   }

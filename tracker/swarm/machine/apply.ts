@@ -2,26 +2,25 @@
 // it is deterministic, so the same entries produce the same bytes on every member. Peers expire here too,
 // based on the time in the entries.
 
-import { type AccessList, changeAccess } from '../table/access.ts'
-import { CLOSE_ALL_SOCKETS, IPV6, KIND_MASK, LEAVE, loggedWords } from '../table/change.ts'
 import { WINDOW_MS } from '../credentials/connection-id.ts'
 import type { CredentialChange } from '../credentials/credential-entry.ts'
+import { CredentialIssuer } from '../credentials/issuing.ts'
 import {
   ACCESS,
+  AUDIT_EVENT,
+  type AuditEvent,
   BATCH,
   BOOTSTRAP,
   type BootstrapRecord,
   bootstrapOf,
   CHANGES,
+  CLUSTER_VERSION,
   CREDENTIAL,
   ENTRY_WORDS,
   type HashKey,
   ID_KEY,
   jsonOf,
-  CLUSTER_VERSION,
   NETWORKS,
-  AUDIT_EVENT,
-  type AuditEvent,
   OPERATIONS,
   PART_WORDS,
   PUBLICATIONS,
@@ -31,10 +30,18 @@ import {
   SETTINGS,
   settingsOf,
 } from '../entries/entry.ts'
+import { unpackRefreshes } from '../entries/refreshes.ts'
 import { sweep } from '../peers/expiry.ts'
-import { KEYED_HASH_MIN_VERSION } from '../table/hashing.ts'
 import { closeSocketOwner, removeSocketOwners, renewSocketOwner } from '../peers/socket-owners.ts'
-import { CredentialIssuer } from '../credentials/issuing.ts'
+import { Table } from '../peers/table.ts'
+import { FIRST_LEVEL } from '../peers/torrent-index.ts'
+import { rehash } from '../snapshot/rehash.ts'
+import { replaceSwarms } from '../snapshot/replace.ts'
+import { Staging } from '../snapshot/staging.ts'
+import { type AccessList, changeAccess } from '../table/access.ts'
+import { CLOSE_ALL_SOCKETS, IPV6, KIND_MASK, LEAVE, loggedWords } from '../table/change.ts'
+import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
+import { KEYED_HASH_MIN_VERSION } from '../table/hashing.ts'
 import {
   BATCH_MEMBERS,
   BUCKET_MS,
@@ -50,12 +57,8 @@ import {
   C_TIME,
   MAGIC,
 } from '../table/layout.ts'
-import { MAX_CLUSTER_VERSION as KNOWN_LEVEL, ClusterVersionUnsupported } from '../table/cluster-version.ts'
 import { changeNetworks } from '../table/networks.ts'
 import { publicationWords } from '../table/publications.ts'
-import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
-import { rehash } from '../snapshot/rehash.ts'
-import { replaceSwarms } from '../snapshot/replace.ts'
 import {
   DEFAULT_SETTINGS,
   readSettings,
@@ -64,11 +67,8 @@ import {
   validateSettings,
   writeSettings,
 } from '../table/settings.ts'
-import { Staging } from '../snapshot/staging.ts'
 import type { Store } from '../table/store.ts'
-import { Table } from '../peers/table.ts'
-import { FIRST_LEVEL } from '../peers/torrent-index.ts'
-import { unpackRefreshes } from '../entries/refreshes.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
 
 /** Maximum advance of cluster time per entry, in milliseconds. */
 export const MAX_STEP_MS = 2000
@@ -123,7 +123,7 @@ export class EntryApplier {
     this.advance((w[1]! >>> 0) + w[2]! * 2 ** 32)
     switch (w[0]! & 0xff) {
       case BATCH:
-        this.onBatch(w)
+        this.applyBatch(w)
         break
       case SETTINGS:
         this.settings(settingsOf(w))
@@ -181,7 +181,7 @@ export class EntryApplier {
     if (seconds > 0) sweep(this.table, seconds * 1000)
   }
 
-  private onBatch(w: Int32Array): void {
+  private applyBatch(w: Int32Array): void {
     let at = ENTRY_WORDS
     for (let section = 0; section < w[3]!; section++) {
       const member = (w[at]! >>> 0) + w[at + 1]! * 2 ** 32
@@ -305,7 +305,7 @@ export class EntryApplier {
       c[C_BOOTSTRAP + i] = Number.parseInt(bootstrap.clusterId.slice(i * 8, i * 8 + 8), 16)
     c[C_BOOTSTRAP + 5] = bootstrap.hashSeed
     c[C_BOOTSTRAP + 6] = 1
-    if (bootstrap.level > KNOWN_LEVEL) throw new ClusterVersionUnsupported(bootstrap.level)
+    if (bootstrap.level > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(bootstrap.level)
     // Write the hash key first, because readers use it as soon as they see the cluster version.
     if (bootstrap.hashKey !== undefined) c.set(bootstrap.hashKey, C_HASH_KEY)
     Atomics.store(c, C_CLUSTER_VERSION, bootstrap.level)
@@ -317,10 +317,16 @@ export class EntryApplier {
   }
 
   /** Raises the cluster version. Later entries are interpreted by the new version's rules. */
-  private raiseClusterVersion({ level: clusterVersion, hashKey }: { level: number; hashKey?: HashKey }): void {
+  private raiseClusterVersion({
+    level: clusterVersion,
+    hashKey,
+  }: {
+    level: number
+    hashKey?: HashKey
+  }): void {
     const c = this.store.control
     if (clusterVersion <= c[C_CLUSTER_VERSION]!) return
-    if (clusterVersion > KNOWN_LEVEL) throw new ClusterVersionUnsupported(clusterVersion)
+    if (clusterVersion > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(clusterVersion)
     if (c[C_CLUSTER_VERSION]! >= KEYED_HASH_MIN_VERSION) Atomics.store(c, C_CLUSTER_VERSION, clusterVersion)
     else rehash(this.table, clusterVersion, hashKey ?? [0, 0, 0, 0])
   }

@@ -4,16 +4,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { EntryApplier } from '../machine/apply.ts'
-import { COMPLETED, LEAVE, PUT, SEEDER } from '../table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
-import { memberAt } from './socket-owners.ts'
-import { allocate, limitsFor } from '../table/layout.ts'
-import { Model } from '../reference-model.ts'
-import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { Store } from '../table/store.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { MAX_OFFER_PEERS, WebAnnouncer, webRecord } from '../queries/web-announce.ts'
+import { Model } from '../reference-model.ts'
+import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
+import { COMPLETED, LEAVE, PUT, SEEDER } from '../table/change.ts'
+import { allocate, limitsFor } from '../table/layout.ts'
+import { DEFAULT_SETTINGS } from '../table/settings.ts'
+import { Store } from '../table/store.ts'
+import { memberAt } from './socket-owners.ts'
 
 const LIMITS = limitsFor(32 << 20, false)
 const RING = 24
@@ -78,14 +78,16 @@ class World {
     const record = new Int32Array(RING)
     for (let hash = 0; hash < swarms; hash++) {
       webRecord(record, PUT, 0, idOf(999_999), hashOf(hash))
-      assert.equal(a.buildResponse(record, 0, MAX_OFFER_PEERS), true)
+      assert.equal(a.buildWebResponse(record, 0, MAX_OFFER_PEERS), true)
       const swarm = this.model.swarms.get(String(hash))
       const { seeders, leechers } = this.model.counts(String(hash))
       assert.deepEqual([a.seeders, a.leechers], [seeders, leechers], `${context}: swarm ${hash}`)
       assert.equal(a.peerCount, Math.min(MAX_OFFER_PEERS, swarm?.browsers.size ?? 0), context)
       for (let i = 0; i < a.peerCount; i++) {
         const id = Number(Buffer.from(a.peerIds.subarray(i * 20 + 8, i * 20 + 20)).toString())
-        const owners = [...Array(16).keys()].map((bit) => a.owners[i]! & (1 << bit)).filter((bit) => bit !== 0)
+        const owners = [...Array(16).keys()]
+          .map((bit) => a.owners[i]! & (1 << bit))
+          .filter((bit) => bit !== 0)
         const expected = [...swarm!.browsers.get(String(id))!.owners].map((h) => MEMBERS[Number(h[0])]!)
         assert.deepEqual(owners.map((bit) => memberAt(this.store, bit)).sort(), expected.sort(), context)
       }

@@ -3,14 +3,14 @@
 // never refreshes such a peer. The peer lives as long as its socket, and the owning replica refreshes it
 // periodically (`touchOf`).
 
-import { Announcer, CHANGE, NONE } from './announce.ts'
+import { refreshWordOf } from '../entries/refreshes.ts'
+import { socketOwnerBit } from '../peers/socket-owners.ts'
+import { firstBytesOf, isOtherPeer, ownersOf, webSetAt } from '../peers/web-peers.ts'
 import { IPV6, KIND_MASK, LEAVE, type PUT, SEEDER, WEB, WORD_HASH, WORD_TAG } from '../table/change.ts'
 import { sizeOf } from '../table/family.ts'
-import { socketOwnerBit } from '../peers/socket-owners.ts'
 import { BUCKET_MS, C_BUCKET, E_WEB_LEECHERS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
-import { refreshWordOf } from '../entries/refreshes.ts'
-import { firstBytesOf, isOtherPeer, ownersOf, webSetAt } from '../peers/web-peers.ts'
+import { Announcer, CHANGE, NONE } from './announce.ts'
 
 /** Maximum number of peers in one result. */
 export const MAX_OFFER_PEERS = 32
@@ -35,7 +35,10 @@ export class WebAnnouncer extends Announcer {
   peerCount = 0
   /** Their peer_ids, 20 bytes each. */
   readonly peerIds = new Uint8Array(MAX_OFFER_PEERS * 20)
-  /** For each peer, the bit mask of the replicas that own a socket of it (tracker/swarm/peers/socket-owners.ts). */
+  /**
+   * For each peer, the bit mask of the replicas that own a socket of it
+   * (tracker/swarm/peers/socket-owners.ts).
+   */
   readonly owners = new Uint16Array(MAX_OFFER_PEERS)
   private readonly handles = new Int32Array(MAX_OFFER_PEERS)
   private readonly keys = new Uint16Array(MAX_OFFER_PEERS * 9)
@@ -54,12 +57,12 @@ export class WebAnnouncer extends Announcer {
   }
 
   /** `announce` for WebSocket peers. Returns NONE, CHANGE, DENIED or BUSY. */
-  announce(words: Int32Array, want: number): number {
+  announceWeb(words: Int32Array, want: number): number {
     return this.announce(words, 0, Math.min(want, MAX_OFFER_PEERS), 0, this.keys, 0, this.handles)
   }
 
-  /** `answer` for WebSocket peers. */
-  buildResponse(words: Int32Array, at: number, want: number): boolean {
+  /** `buildResponse` for WebSocket peers. */
+  buildWebResponse(words: Int32Array, at: number, want: number): boolean {
     this.peerCount = 0
     return this.buildResponse(words, at, Math.min(want, MAX_OFFER_PEERS), 0, this.keys, 0, this.handles)
   }
@@ -111,7 +114,12 @@ export class WebAnnouncer extends Announcer {
 
   protected override classify(k: number, words: Int32Array, at: number, want: number): number {
     this.locate(k, words, at)
-    if (this.ownSlot < 0 || this.ownSlotInOtherSet || (ownersOf(this.store.peers6, this.ownSlot) & this.ownerBit) === 0) return CHANGE
+    if (
+      this.ownSlot < 0 ||
+      this.ownSlotInOtherSet ||
+      (ownersOf(this.store.peers6, this.ownSlot) & this.ownerBit) === 0
+    )
+      return CHANGE
     this.fill(k, words, at, want)
     return NONE
   }

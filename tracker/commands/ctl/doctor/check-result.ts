@@ -29,7 +29,10 @@ export function readNumber(path: string): number | null {
 
 export const findingsTable = (findings: readonly Finding[]): string =>
   findings
-    .map(({ verdict, message, fix }) => `${VERDICT_LABELS[verdict]}  ${what}${mend === '' ? '' : `\n      ${mend}`}`)
+    .map(
+      ({ verdict, message, fix }) =>
+        `${VERDICT_LABELS[verdict]}  ${message}${fix === '' ? '' : `\n      ${fix}`}`,
+    )
     .join('\n')
 
 const VERDICT_LABELS = { good: 'ok  ', fair: 'note', bad: 'BAD ' } as const

@@ -10,7 +10,7 @@ import type { AccessOperation } from '../../../swarm/table/access.ts'
 import { allocate, limitsFor, MAX_DENIED_NETWORKS } from '../../../swarm/table/layout.ts'
 import { changeNetworks } from '../../../swarm/table/networks.ts'
 import { Store } from '../../../swarm/table/store.ts'
-import { TEST_ADDRESSES, openNamespaces, SERVER_INTERFACE } from './namespaces.case.ts'
+import { openNamespaces, SERVER_INTERFACE, TEST_ADDRESSES } from './namespaces.case.ts'
 
 const [PORT, OTHER_PORT] = [6969, 6970]
 const [CONNECT, ANNOUNCE] = [new Uint8Array(16), new Uint8Array(98).fill(1)]
@@ -22,7 +22,7 @@ const skip = atServer === undefined && reason
 
 async function setUp(t: TestContext) {
   const { attach } = await import('./attach.ts')
-  const { hold: startMapSync } = await import('./map-sync.ts')
+  const { startMapSync } = await import('./map-sync.ts')
   t.mock.timers.enable({ apis: ['setInterval'] })
   const store = new Store(allocate(limitsFor(1 << 20, false), true))
   let received = 0
@@ -42,7 +42,9 @@ async function setUp(t: TestContext) {
   const passes = async (from: string, bytes = ANNOUNCE, port = PORT): Promise<boolean> => {
     const before = { announceDiscovered: received, all: received + xdpHandle.dropped() }
     const socket = createSocket(from === client6 ? 'udp6' : 'udp4').bind(0, from)
-    socket.send(bytes, port, from === client6 ? TEST_ADDRESSES.server6 : TEST_ADDRESSES.server, () => socket.close())
+    socket.send(bytes, port, from === client6 ? TEST_ADDRESSES.server6 : TEST_ADDRESSES.server, () =>
+      socket.close(),
+    )
     while (received + xdpHandle.dropped() === before.all) await new Promise(setImmediate)
     assert.equal(received + xdpHandle.dropped(), before.all + 1)
     return received > before.announceDiscovered
@@ -67,8 +69,15 @@ test('the XDP program drops and counts datagrams from denied networks and follow
   assert.deepEqual(await change('add', ['10.0.0.0/8']), [client, other, client6])
   assert.deepEqual(await change('remove', ['10.0.0.0/8', 'fd99::/127']), [other])
   assert.deepEqual(await change('replace', [client, client6]), [client, client6])
-  assert.deepEqual(await change('replace', ['10.99.0.8', 'fd99::', TEST_ADDRESSES.server, TEST_ADDRESSES.server6]), [])
-  assert.deepEqual(await change('replace', ['::/8', '8000::/1']), [client6], 'IPv6 networks do not match IPv4 addresses')
+  assert.deepEqual(
+    await change('replace', ['10.99.0.8', 'fd99::', TEST_ADDRESSES.server, TEST_ADDRESSES.server6]),
+    [],
+  )
+  assert.deepEqual(
+    await change('replace', ['::/8', '8000::/1']),
+    [client6],
+    'IPv6 networks do not match IPv4 addresses',
+  )
   assert.deepEqual(await change('off', []), [])
   xdpHandle.detach()
   assert.equal(xdpHandle.dropped(), 10)

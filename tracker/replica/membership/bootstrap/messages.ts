@@ -2,8 +2,8 @@
 // authenticated connection carries one JSON request and one response. The decoders return null for malformed
 // input.
 
-import type { ClusterProposal } from './decide.ts'
 import type { Member } from '../../directory/directory.ts'
+import type { ClusterProposal } from './decide.ts'
 
 export type MembershipQuery =
   /** Asks for the replica's identity and bootstrap state. */
@@ -80,7 +80,7 @@ const FIELDS: Record<string, Record<string, 'string' | 'number' | 'boolean' | 'o
   member: { name: 'string', clusterId: 'string', id: 'number' },
   'is record': { clusterId: 'string', birth: 'object', members: 'object' },
   done: { sentence: 'string', members: 'object' },
-  alternativeAddress: { name: 'string', address: 'string', sentence: 'string' },
+  elsewhere: { name: 'string', address: 'string', sentence: 'string' },
   later: { sentence: 'string' },
   refused: { sentence: 'string', final: 'boolean' },
 }

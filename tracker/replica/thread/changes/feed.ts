@@ -6,11 +6,11 @@
 // changes are already waiting. Refreshes wait up to one second.
 
 import { writeSync } from 'node:fs'
-import type { FeedBatch, Feed } from '../../batches/feed.ts'
 import { BatchWriter, batchEntry } from '../../../swarm/entries/entry.ts'
 import { APPLIED, type Outcome, OutcomeRing, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
 import type { ProducerBuffers } from '../../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../../threads/ring.ts'
+import type { Feed, FeedBatch } from '../../batches/feed.ts'
 import { PUBLISHER, PublicationQueue } from '../common/publishing.ts'
 import { validateSection } from './batch-section.ts'
 
@@ -114,7 +114,9 @@ export class RingFeed implements Feed<PendingRingBatch> {
   /** True if no changes or refreshes are queued or in flight. */
   get idle(): boolean {
     return (
-      this.pending.length === 0 && !this.hasWaitingChanges() && this.producers.every((p) => p.refreshes.available() === 0)
+      this.pending.length === 0 &&
+      !this.hasWaitingChanges() &&
+      this.producers.every((p) => p.refreshes.available() === 0)
     )
   }
 
@@ -299,7 +301,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 }
 
-const OUTCOMES = { applied: APPLIED, rejected: REFUSED, unknown: UNKNOWN } as const
+const OUTCOMES = { applied: APPLIED, refused: REFUSED, unknown: UNKNOWN } as const
 /** Index of the word in an outcome ring's control block on which a front end sleeps. */
 const SLEEPING = 32
 const ONE = new Uint8Array(new BigUint64Array([1n]).buffer)

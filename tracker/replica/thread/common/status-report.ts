@@ -2,9 +2,9 @@
 // control API address, drain state and more. They feed the status output and the choice of a leadership
 // transfer target. Reports travel in keepalive frames and may be lost, so safety must not depend on them.
 
+import type { AdvertisedAddress } from '../../directory/advertised-addresses.ts'
 import { type KnownIncarnation, parseIncarnations } from '../../directory/incarnations.ts'
 import { MAX_MEMBER_NUMBER } from '../../directory/numbers.ts'
-import type { AdvertisedAddress } from '../../directory/advertised-addresses.ts'
 import { KEEPALIVE } from '../../transport/frames/frame.ts'
 
 /** Interval between status reports. */
@@ -87,8 +87,8 @@ const parseObservedAddresses = (value: unknown): AdvertisedAddress[] =>
   (Array.isArray(value) ? value.slice(0, MAX_OBSERVED_ADDRESSES) : []).flatMap(
     (m: Partial<AdvertisedAddress> | null) => {
       const { id, address, incarnation, nonce } = m ?? {}
-      const count = Number.isSafeInteger(id) && Number.isSafeInteger(incarnation)
-      if (!count || typeof address !== 'string' || address.length > MAX_ADDRESS_LENGTH) return []
+      const hasIntegers = Number.isSafeInteger(id) && Number.isSafeInteger(incarnation)
+      if (!hasIntegers || typeof address !== 'string' || address.length > MAX_ADDRESS_LENGTH) return []
       const start = typeof nonce === 'string' ? { nonce: nonce.slice(0, 64) } : {}
       return [{ id: id!, address, incarnation: incarnation!, ...start }]
     },

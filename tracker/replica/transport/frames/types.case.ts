@@ -4,12 +4,12 @@
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { replicaPem } from '../../thread/papers.case.ts'
-import { clusterDigest, type Frame, HEADER_BYTES, newStamp, RAFT, type Stamp, writeHeader } from './frame.ts'
-import { decodeBatch, decodeNotice, decodeRejection, type Hello, type Rejection } from './frame-body.ts'
-import { FrameDecoder } from './frame-decoder.ts'
 import { parseKeyFile } from '../auth/psk.ts'
 import type { Security } from '../auth/security.ts'
 import { type TcpOptions, TcpTransport } from '../tcp.ts'
+import { clusterDigest, type Frame, HEADER_BYTES, newStamp, RAFT, type Stamp, writeHeader } from './frame.ts'
+import { decodeBatch, decodeNotice, decodeRejection, type Hello, type Rejection } from './frame-body.ts'
+import { FrameDecoder } from './frame-decoder.ts'
 import {
   type Address,
   CHANNEL_NAMES,
@@ -37,7 +37,7 @@ const SECURITIES = {
     const pem = replicaPem(name)
     return { ...ring(KEY), certificates: { pem: () => pem, port: 0, portOffset: 0, required: true } }
   },
-  writeUnstamped: (): Security => 'plain',
+  plain: (): Security => 'plain',
 }
 /** The method used by members whose options do not set one. */
 let by: keyof typeof SECURITIES = 'key'
@@ -187,7 +187,16 @@ export const rawConnection = async (
   return {
     send: (kind, from, to, body = new Uint8Array(0)) => {
       const frame = new Uint8Array(HEADER_BYTES + body.length)
-      const head = { kind, maxClusterVersion: 1, clusterHigh: high, clusterLow: low, from, to, group: 0, sentUs: 0 }
+      const head = {
+        kind,
+        maxClusterVersion: 1,
+        clusterHigh: high,
+        clusterLow: low,
+        from,
+        to,
+        group: 0,
+        sentUs: 0,
+      }
       writeHeader(new DataView(frame.buffer), 0, head, newStamp(), body.length)
       frame.set(body, HEADER_BYTES)
       socket.write(frame)
