@@ -115,7 +115,7 @@ test('sends a passkey to its tracker and omits it from all output that is shared
   assert.equal(open.omittedTrackersCount, 1)
   assert.doesNotMatch(open.magnet + atob(open.torrent), new RegExp(passkey))
   assert.doesNotMatch(atob(open.torrent), /announce/)
-  const withPasskeys = await other.link.request({ command: 'export', torrent: infoHash, tickets: true })
+  const withPasskeys = await other.link.request({ command: 'export', torrent: infoHash, passkeys: true })
   assert.match(withPasskeys.magnet, new RegExp(passkey))
   await Promise.all([publisher.stop(), other.stop()])
   assert.ok(tracker.announces.length > 0)

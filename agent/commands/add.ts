@@ -212,7 +212,7 @@ async function publish(context: CommandContext, path = ''): Promise<number> {
       ...(version === undefined ? {} : { version }),
       ...(comment === undefined ? {} : { comment: String(comment) }),
       ...(pieceLengthBytes === undefined ? {} : { pieceLengthBytes }),
-      tickets: options.withPasskeys === true,
+      passkeys: options.withPasskeys === true,
     },
     (fraction) => {
       // Report progress in steps of 10%, which suits both logs and terminals.
@@ -244,7 +244,7 @@ async function exportTorrent(context: CommandContext, arg = '', file?: string): 
   const { link, json, print, options } = context
   const { infoHash } = selectTorrent(arg, (await link.request({ command: 'list' })).torrents)
   const passkeys = options.withPasskeys === true
-  const exported = await link.request({ command: 'export', torrent: infoHash, tickets: passkeys })
+  const exported = await link.request({ command: 'export', torrent: infoHash, passkeys })
   const { name, torrent, magnet } = exported
   reportLeftOut(context, exported)
   const bytes = Buffer.from(torrent, 'base64')

@@ -32,7 +32,7 @@ async function exported(link: AgentClient, name: string, isPrivate: boolean, fie
   const read = readTorrent(Uint8Array.fromBase64(result.torrent))
   assert.equal(read.infoHashV1!.toHex(), infoHash)
   assert.doesNotMatch(JSON.stringify(result) + atob(result.torrent), new RegExp(KEY), name)
-  const full = await link.request({ command: 'export', torrent: infoHash, tickets: true })
+  const full = await link.request({ command: 'export', torrent: infoHash, passkeys: true })
   assert.deepEqual([full.torrent, full.omittedTrackersCount, full.omittedFields], [original, 0, []])
   return { ...result, original, tiers: read.tiers }
 }
@@ -89,7 +89,7 @@ test('`publish` includes passkeys only when asked, also for a torrent that it pu
         command: 'publish',
         path,
         private: isPrivate,
-        tickets: passkeys,
+        passkeys,
         comment: 'Mine',
       })
       const file = await readFile(result.torrent, 'latin1')
@@ -97,7 +97,7 @@ test('`publish` includes passkeys only when asked, also for a torrent that it pu
       assert.deepEqual([file.includes(PLAIN), file.includes('Mine')], [true, true])
       assert.doesNotMatch(result.magnet, /btmh/, 'the default is v1')
       assert.equal(result.omittedTrackersCount, passkeys ? 0 : PERSONAL.length)
-      const full = await link.request({ command: 'export', torrent: result.infoHash, tickets: true })
+      const full = await link.request({ command: 'export', torrent: result.infoHash, passkeys: true })
       for (const url of PERSONAL) assert.ok(atob(full.torrent).includes(url), url)
     }
 })

@@ -52,7 +52,7 @@ test('the data saver requests fewer updates, loses none and survives a reload', 
   const subscriptions = (): string =>
     frames
       .filter((frame) => frame.includes('"subscribe"'))
-      .map((frame) => (frame.includes('"sparing":true') ? 'few' : 'all'))
+      .map((frame) => (frame.includes('"dataSaver":true') ? 'few' : 'all'))
       .join()
   await page.reload()
   await expect.poll(subscriptions).toBe('all,few,few')

@@ -40,9 +40,9 @@ export const en = {
   served: {
     pinned: 'unchoked: pinned',
     boosted: 'unchoked: boosted',
-    merit: 'unchoked: fast peer',
-    turn: 'unchoked: optimistic',
-    room: 'unchoked: free slot',
+    rate: 'unchoked: fast peer',
+    optimistic: 'unchoked: optimistic',
+    'free-slot': 'unchoked: free slot',
   },
   encrypted: 'encrypted',
   sizeUnknown: 'Unknown size',

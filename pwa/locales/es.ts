@@ -43,9 +43,9 @@ export const es: Messages = {
   served: {
     pinned: 'desbloqueado: fijado',
     boosted: 'desbloqueado: prioritario',
-    merit: 'desbloqueado: par rápido',
-    turn: 'desbloqueado: optimista',
-    room: 'desbloqueado: puesto libre',
+    rate: 'desbloqueado: par rápido',
+    optimistic: 'desbloqueado: optimista',
+    'free-slot': 'desbloqueado: puesto libre',
   },
   encrypted: 'cifrado',
   sizeUnknown: 'Tamaño desconocido',

@@ -185,11 +185,11 @@ function changed(state: LinkState): void {
   void forget('states', paired.value!.id)
 }
 
-/** Sends the `sparing` field only when needed, because older agents do not know it. */
-const sparing = (): { sparing?: true } => (saver.value ? { sparing: true } : {})
+/** Returns the `dataSaver` field only when needed, because older agents do not know it. */
+const dataSaver = (): { dataSaver?: true } => (saver.value ? { dataSaver: true } : {})
 
 function subscribe(): void {
-  link?.send({ id: 0, command: 'subscribe', ...sparing() })
+  link?.send({ id: 0, command: 'subscribe', ...dataSaver() })
 }
 
 function heard(message: FromAgent): void {
@@ -268,7 +268,7 @@ function watchCurrentTorrent(): void {
   const at = route.value
   const torrent = at.screen === 'torrent' ? at.infoHash : null
   if (torrent !== details.value?.infoHash) details.value = null
-  link?.send({ id: 0, command: 'watch', torrent, ...sparing() })
+  link?.send({ id: 0, command: 'watch', torrent, ...dataSaver() })
 }
 route.subscribe(watchCurrentTorrent)
 saver.subscribe(() => {

@@ -83,7 +83,7 @@ export function recordStoreEvents(): RecordedEvents {
     if (one !== undefined) return Promise.resolve(one)
     return new Promise((resolve) => waiting.set(kind, [...(waiting.get(kind) ?? []), resolve]))
   }
-  const kinds = ['verified', 'loaded', 'lost', 'failed', 'ready', 'changed', 'proven', 'buffers']
+  const kinds: (keyof StoreEvents)[] = ['onVerified', 'onLoaded', 'onPieceLost', 'onDiskError', 'onDiskReady', 'onFileChanged', 'onReadBackDone', 'setMaxPartialPieces']
   return { ...Object.fromEntries(kinds.map((k) => [k, listenerFor(k)])), next } as unknown as RecordedEvents
 }
 
