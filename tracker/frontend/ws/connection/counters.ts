@@ -28,7 +28,7 @@ export const WEB_COUNTERS = {
   offers: 'WebRTC offers received',
   answers: 'WebRTC answers received',
   passedHere: 'Offers and answers delivered to a browser on this replica',
-  handleRelayed: 'Offers and answers forwarded to another replica',
+  relayed: 'Offers and answers forwarded to another replica',
   relaysReceived: 'Offers and answers received from another replica',
   undelivered: 'Offers and answers that could not be delivered',
   restored: 'Browser peers stored again because they were missing from the table',
