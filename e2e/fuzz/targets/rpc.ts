@@ -4,20 +4,14 @@
 import { create, fromBinary, fromJsonString, toBinary } from '@bufbuild/protobuf'
 import { createValidator } from '@bufbuild/protovalidate'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { bodyOf } from '@skep/tracker/frontend/http/body.ts'
-import { endOfHead, readHead } from '@skep/tracker/frontend/http/head.ts'
+import { readHead } from '@skep/tracker/frontend/http/head.ts'
 import { InvalidPageTokenError, Paginator } from '@skep/tracker/frontend/listing/pages.ts'
 import { rowText, SwarmModel } from '@skep/tracker/frontend/listing/world.case.ts'
-import { MAX_CALL_BYTES } from '@skep/tracker/frontend/rpc/service.ts'
-import {
-  AnnounceRequestSchema,
-  ListSwarmsRequestSchema,
-  PublishRequestSchema,
-  ScrapeRequestSchema,
-  WatchSwarmsRequestSchema,
-} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { MAX_CALL_BYTES } from '@skep/tracker/frontend/http/common/messages.ts'
+import { AnnounceRequestSchema, ListSwarmsRequestSchema, PublishRequestSchema, ScrapeRequestSchema, WatchSwarmsRequestSchema } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
+import { Http1Exchange } from '@skep/tracker/frontend/http/http1-exchange.ts'
 
 const MAX_TEXT_LENGTH = 2000
 
@@ -98,13 +92,13 @@ export function callTargets(): FuzzTarget[] {
     target('bodies of HTTP/1.1', (random, keep) => {
       const text = mutateText(random, request(random), MAX_TEXT_LENGTH)
       keep(text)
-      const end = endOfHead(text, 0)
-      if (end <= 0) return
-      const head = readHead(text, 0, end)
-      const body = bodyOf(text, end, head, MAX_CALL_BYTES)
-      if (body.kind !== 'body') return
-      if (body.next > text.length || body.next < end) throw new Error(`the next request is at ${body.next}`)
-      if (body.text.length > MAX_CALL_BYTES) throw new Error(`${body.text.length} bytes of body`)
+      const exchange = new Http1Exchange((_bytes, done) => done())
+      const headEnd = exchange.readHead(text, 0)
+      const end = exchange.head === null ? headEnd : exchange.readBody(text, headEnd)
+      const bodyBytes = exchange.complete && !exchange.bodyTooLarge ? exchange.takeBody().length : 0
+      exchange.abort()
+      if (end > text.length || end < headEnd) throw new Error(`the next request is at ${end}`)
+      if (bodyBytes > Math.min(MAX_CALL_BYTES, end - headEnd)) throw new Error(`${bodyBytes} bytes of body`)
     }),
     target('messages of calls, JSON', (random, keep) => {
       const text = mutateText(

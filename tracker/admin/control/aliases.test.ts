@@ -9,7 +9,8 @@ import { AllowPrivateIps, PasskeyMode, TokenRole } from '@skep/wire/proto/gen/sk
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
-import { isStream, Service } from '../../frontend/rpc/service.ts'
+import { isStream } from '../../frontend/http/common/messages.ts'
+import { Service } from '../../frontend/rpc/service.ts'
 import { ROOT, startFixture } from './world.case.ts'
 
 const post = (port: number, method: string, body: object, token = ROOT): Promise<Response> =>

@@ -15,16 +15,21 @@ import {
   strictScrapeReply,
 } from '@skep/wire/tracker/http-tracker.ts'
 import { APPLIED } from '../../threads/outcome.ts'
+import { monotonicMs } from '../../threads/state.ts'
 import type { RpcPermission } from '../rpc/permissions.ts'
-import { errorCallResponse } from '../rpc/service.ts'
+import { type CallsOptions, trackerRpc } from '../rpc/tracker-service.ts'
+import { errorCallResponse } from './common/messages.ts'
+import type { TrackedConnection } from './connection-owner.ts'
 import { LocalReplica, type LocalReplicaOptions } from './local-replica.case.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from './server.ts'
 
 export type Setup = { readonly replica: LocalReplica; readonly front: HttpFrontEnd; readonly port: number }
 
+export type SetupOptions = Partial<HttpOptions & Pick<CallsOptions, 'list'>>
+
 export async function setUp(
   t: TestContext | null,
-  http: Partial<HttpOptions> = {},
+  http: SetupOptions = {},
   local: LocalReplicaOptions = {},
 ): Promise<Setup> {
   const replica = new LocalReplica(local)
@@ -46,11 +51,15 @@ export async function setUp(
     metricsText: async () => 'skep_info 1\n',
     ready: () => ({ ok: true, reason: '' }),
     live: () => ({ ok: true, reason: '' }),
-    publish: replica.publish,
-    list: async () => errorCallResponse(501, 'unimplemented', 'this test has no listing handler'),
+    rpc: trackerRpc({
+      publish: replica.publish,
+      list:
+        http.list ??
+        (async () => errorCallResponse(501, 'unimplemented', 'this test has no listing handler')),
+      cluster: async () => errorCallResponse(501, 'unimplemented', 'this test has no control API'),
+      rightOf: (authorization) => PERMISSIONS[authorization] ?? 'wrong',
+    }),
     app: () => null,
-    cluster: async () => errorCallResponse(501, 'unimplemented', 'this test has no control API'),
-    rightOf: (authorization) => PERMISSIONS[authorization] ?? 'wrong',
     ...http,
   })
   const end = async () => {
@@ -143,6 +152,12 @@ export async function scrape(port: number, ...hashes: Uint8Array[]): Promise<Scr
 /** Waits until `condition` returns true, checking once per event loop iteration. */
 export async function until(condition: () => boolean): Promise<void> {
   while (!condition()) await new Promise((resolve) => setImmediate(resolve))
+}
+
+/** Runs the periodic timeout check as if `ms` milliseconds had passed. */
+export function sweepAfter(front: object, ms: number, nearLimit = false): void {
+  const { connections } = front as { connections: Set<TrackedConnection> }
+  for (const each of connections) each.sweep(monotonicMs() + ms, nearLimit)
 }
 
 export const ports = (reply: AnnounceReply) => reply.peers.map((peer) => peer.port).sort()

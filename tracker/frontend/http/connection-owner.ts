@@ -2,42 +2,28 @@
 // shared limits. It is the same for HTTP/1.1 and HTTP/2.
 
 import type { Socket } from 'node:net'
-import type { CallRequest, CallResponse } from '../rpc/service.ts'
-import type { Waiter } from './announce/pending-request.ts'
 import type { HttpTracker } from './announce/tracker.ts'
-import type { ClientAddress, TrustedNetworks } from './common/address.ts'
+import type { TrustedNetworks } from './common/address.ts'
 import type { HttpCounts } from './common/counters.ts'
-import type { AddressQuota, IterationBudget } from './common/scheduling.ts'
+import type { RequestHead } from './common/messages.ts'
+import type { AddressQuota, ConnectionSource, IterationBudget, Schedulable } from './common/scheduling.ts'
 import type { FastPathParser } from './fast-path.ts'
-import type { Head } from './head.ts'
-import type { Connection } from './http1-connection.ts'
-import type { Session } from './http2-connection.ts'
-import type { Page } from './pages/pages.ts'
+import type { Router } from './router.ts'
 
-/** The result of handling a request on the slow path. */
-export type SlowPathResult =
-  | { readonly kind: 'page'; readonly page: Page }
-  | { readonly kind: 'pages'; readonly page: Promise<Page> }
-  /** The response is in `tracker.status` and `tracker.body`. */
-  | { readonly kind: 'tracker' }
-  /** The response is deferred. `waiter.answer` will be called with it. */
-  | { readonly kind: 'parked' }
+/**
+ * The protocol that a connection switches to from HTTP/1.1. A RequestHead is the upgrade request of a
+ * WebSocket.
+ */
+export type UpgradeTarget = 'http2' | 'tls' | RequestHead
 
-/** Something that can be scheduled for the next event loop iteration. */
-export type Schedulable = { turn(): void }
-
-/** The remote side of a connection, as used for limits and responses. */
-export type ConnectionSource = {
-  readonly asker: ClientAddress
-  /** True for a trusted proxy, whose X-Forwarded-For header is used. */
-  readonly trusted: boolean
-  readonly place: AddressQuota
-  /** True if the connection uses TLS. */
-  readonly secure: boolean
+/** Any open connection that counts against the limits. */
+export type TrackedConnection = Pick<ConnectionSource, 'asker' | 'place'> & {
+  /** Enforces timeouts. `nearLimit` is true when few connection slots are left. */
+  sweep(nowMs: number, nearLimit: boolean): void
+  /** Starts a graceful shutdown. */
+  farewell(): void
+  close(): void
 }
-
-/** The protocol that a connection switches to from HTTP/1.1. A Head is the upgrade request of a WebSocket. */
-export type UpgradeTarget = 'http2' | 'tls' | Head
 
 export type ConnectionOwner = {
   readonly tracker: HttpTracker
@@ -46,21 +32,22 @@ export type ConnectionOwner = {
   readonly turns: IterationBudget
   /** The fast-path parser. Connections can share it because they run one at a time. */
   readonly plain: FastPathParser
-  general(head: Head, client: ClientAddress | null, waiter: Waiter, nowMs: number): SlowPathResult
-  /** Handles a gRPC/Connect call. Never rejects. */
-  call(request: CallRequest): Promise<CallResponse>
+  readonly router: Router
   readonly webSockets: boolean
   /** Whether TLS is disabled, accepted or required. */
   readonly tls: 'off' | 'optional' | 'required'
-  /** Extra header fields for pages served over TLS. */
-  readonly secureFields: Page['fields']
   /** Calls `start` when a TLS handshake may begin, now or in a later event loop iteration. */
   handshake(place: AddressQuota, start: () => void): void
   /**
    * Hands the socket to another protocol handler. `rest` is the input already read, without a WebSocket's
    * request head.
    */
-  upgrade(connection: Connection, socket: Socket, rest: string, to: UpgradeTarget): void
+  upgrade(
+    connection: ConnectionSource & TrackedConnection,
+    socket: Socket,
+    rest: string,
+    to: UpgradeTarget,
+  ): void
   /**
    * Signals that requests were processed, so that the server waits for their outcomes and ends the iteration.
    */
@@ -72,5 +59,5 @@ export type ConnectionOwner = {
    * total exceeds the limit.
    */
   hold(bytes: number): boolean
-  left(connection: Connection | Session): void
+  left(connection: TrackedConnection): void
 }

@@ -7,13 +7,7 @@ import { Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import {
-  externalIpText,
-  percentEncode,
-  scrapeQuery,
-  strictAnnounceReply,
-  strictScrapeReply,
-} from '@skep/wire/tracker/http-tracker.ts'
+import { externalIpText, percentEncode, scrapeQuery, strictAnnounceReply, strictScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
 import { accessEntry, networksEntry } from '../../swarm/entries/entry.ts'
 import { DENY } from '../../swarm/table/access.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
@@ -288,7 +282,10 @@ const CASES: readonly Case[] = [
     name: 'rejects private addresses when they are disabled',
     local: { settings: { allowPrivate: 'off' } },
     run: (client) => client.announce(1, {}, { 'x-forwarded-for': '10.1.2.3' }),
-    gives: refused('10.1.2.3 is a private IP address, which this tracker does not accept', 'permission_denied'),
+    gives: refused(
+      '10.1.2.3 is a private IP address, which this tracker does not accept',
+      'permission_denied',
+    ),
   },
   {
     name: 'rejects changes on a full disk, but still serves refreshes',

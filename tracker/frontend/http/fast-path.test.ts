@@ -1,4 +1,4 @@
-// Tests which requests the fast-path parser accepts, and which it must leave to the general parser.
+// Tests which requests the fast-path parser accepts, and which it must leave to node:http.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -24,6 +24,11 @@ test('parses a pipelined announce and scrape', () => {
   assert.equal(plain.next, text.length)
 })
 
+test('parses an HTTP/1.0 announce without Host, which closes the connection', () => {
+  assert(plain.read('GET /announce?a HTTP/1.0\r\n\r\n', 0))
+  assert(plain.close)
+})
+
 test('joins multiple X-Forwarded-For headers and resets the value for the next request', () => {
   assert(plain.read(`${GET}X-Forwarded-For: 1.1.1.1\r\nx-forwarded-FOR:  2.2.2.2 \r\n\r\n`, 0))
   assert.equal(plain.forwardedFor, '1.1.1.1,2.2.2.2')
@@ -37,7 +42,7 @@ const others: readonly (readonly [string, string])[] = [
   ['another path', 'GET /announcement?a HTTP/1.1\r\nHost: t\r\n\r\n'],
   ['no query', 'GET /announce HTTP/1.1\r\nHost: t\r\n\r\n'],
   ['another method', 'POST /announce?a HTTP/1.1\r\nHost: t\r\n\r\n'],
-  ['HTTP/1.0', 'GET /announce?a HTTP/1.0\r\nHost: t\r\n\r\n'],
+  ['persistent HTTP/1.0', 'GET /announce?a HTTP/1.0\r\nConnection: keep-alive\r\n\r\n'],
   ['no Host', 'GET /announce?a HTTP/1.1\r\n\r\n'],
   ['two Host headers', `${GET}Host: u\r\n\r\n`],
   ['a body with Content-Length', `${GET}Content-Length: 5\r\n\r\nhello`],
@@ -55,6 +60,6 @@ const others: readonly (readonly [string, string])[] = [
   ['headers that are too long', `${GET}A: ${'a'.repeat(17_000)}\r\n\r\n`],
 ]
 for (const [name, text] of others)
-  test(`leaves a GET to the general parser: ${name}`, () => {
+  test(`leaves a GET to node:http: ${name}`, () => {
     assert.equal(plain.read(text, 0), false)
   })

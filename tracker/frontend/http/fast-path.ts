@@ -1,14 +1,15 @@
-// Fast-path HTTP/1.1 parser for the requests that make up nearly all traffic: `GET /announce?...` and `GET
-// /scrape?...`, with or without a passkey in the path. It takes a measured 8.5 µs of CPU per
-// request, against 15 µs with the general parser. All other requests go to head.ts, including any that two
-// parsers could interpret differently: a GET with a body, an unusual line ending, a folded header or a
-// missing Host.
+// Fast-path parser for the HTTP/1.x requests that make up nearly all traffic: `GET /announce?...` and
+// `GET /scrape?...`, with or without a passkey in the path. All other requests go to node:http
+// (http1-exchange.ts), including any that two parsers could interpret differently: a GET with a body, an
+// unusual line ending, a folded header or a missing Host.
 
 import { PASSKEY_LENGTH } from '../auth/passkey.ts'
 import { MAX_TARGET_BYTES } from './announce/query.ts'
 import { ANNOUNCE, SCRAPE } from './announce/tracker.ts'
-import { MAX_HEAD_BYTES } from './head.ts'
 import { withPasskey } from './routes.ts'
+
+/** Maximum size of a request head, in bytes. */
+export const MAX_HEAD_BYTES = 16 * 1024
 
 const LF = 10
 /** The letter `t` after the first slash marks a path with a passkey. */
@@ -26,7 +27,7 @@ export class FastPathParser {
   queryEnd = 0
   /** Offset of the next request. */
   next = 0
-  /** True if the client sent `Connection: close`. */
+  /** True if the connection closes after the response. */
   close = false
   /** All X-Forwarded-For values joined by commas, or '' if there are none. */
   forwardedFor = ''
@@ -42,11 +43,12 @@ export class FastPathParser {
     } else if (!this.matchPasskeyPath(text, from)) return false
     const space = text.indexOf(' ', this.queryFrom)
     if (space < 0 || space - from - 4 > MAX_TARGET_BYTES) return false
-    if (!text.startsWith(' HTTP/1.1\r\n', space)) return false
+    const http10 = !text.startsWith(' HTTP/1.1\r\n', space)
+    if (http10 && !text.startsWith(' HTTP/1.0\r\n', space)) return false
     if (text.indexOf('\r', from) !== space + 9 || text.indexOf('\n', from) !== space + 10) return false
     this.queryEnd = space
     this.query = text
-    if (!this.headers(text, from, space + 11)) return false
+    if (!this.headers(text, from, space + 11, http10)) return false
     if (text.charCodeAt(from + 5) === PASSKEY_PATH_MARK) this.movePasskeyToQuery(text, from)
     return true
   }
@@ -70,8 +72,8 @@ export class FastPathParser {
     this.queryEnd = this.query.length
   }
 
-  private headers(text: string, from: number, firstLine: number): boolean {
-    this.close = false
+  private headers(text: string, from: number, firstLine: number, http10: boolean): boolean {
+    this.close = http10
     this.forwardedFor = ''
     let host = false
     for (let at = firstLine; ; ) {
@@ -80,7 +82,7 @@ export class FastPathParser {
       if (end - from > MAX_HEAD_BYTES) return false
       if (end === at) {
         this.next = end + 2
-        return host
+        return host || http10
       }
       if (text.indexOf('\n', at) !== end + 1) return false
       const colon = text.indexOf(':', at)
@@ -99,7 +101,8 @@ export class FastPathParser {
               .trim()
               .toLowerCase()
             if (value === 'close') this.close = true
-            else if (value !== 'keep-alive') return false
+            // A persistent HTTP/1.0 connection needs a response header that the fast path does not write.
+            else if (value !== 'keep-alive' || http10) return false
           } else if (isHeader(text, at, colon, 'content-length')) return false
           break
         case 0x78: // x
@@ -128,7 +131,7 @@ const isHeader = (text: string, at: number, colon: number, name: string): boolea
 
 /**
  * True if the header name has only letters, digits, hyphens and underscores. Other legal characters are left
- * to the general parser.
+ * to node:http.
  */
 function isToken(text: string, at: number, end: number): boolean {
   for (let i = at; i < end; i++) {

@@ -8,8 +8,8 @@ import { announce, get, hash, query, scrape, setUp } from './client.case.ts'
 
 const { port, front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.0.0.0/8'] })
 
-/** Headers that select the fast path (`plain`) or the slow path (`general`). */
-const PARSER_PATHS = { plain: {}, general: { 'Content-Length': '0' } } as const
+/** Headers that select the fast path or the slow path. */
+const PARSER_PATHS = { 'fast path': {}, 'slow path': { 'Content-Length': '0' } } as const
 
 const unusable: readonly (readonly [string, Record<string, string | string[]>])[] = [
   ['no header at all', {}],

@@ -179,7 +179,8 @@ function floodWithoutReading(port: number, count: number, request: string): { cl
 }
 
 const many = `/scrape?${scrapeQuery(Array.from({ length: 74 }, (_, i) => hash(i)))}`
-for (const path of ['/', '/stats', '/metrics', '/announce', `/announce?${query(1)}`, many])
+const slowPathScrape = many.replace('/s', '/%73')
+for (const path of ['/', '/stats', '/metrics', slowPathScrape, `/announce?${query(1)}`, many])
   test(`clients that flood ${path.slice(0, 20)} without reading use bounded memory and block no other client`, async (t) => {
     // Large responses fill the kernel's socket buffers quickly.
     const filler = 'x'.repeat(100_000)

@@ -1,29 +1,26 @@
 // One HTTP/1.1 client connection. Requests are processed one at a time and in order. Ordinary tracker
-// requests take the fast path (fast-path.ts), and all others the general parser (head.ts, router.ts). To
+// requests take the fast path (fast-path.ts), and all others go to node:http (http1-exchange.ts). To
 // bound memory, reading pauses while the client is not reading responses, while a response is pending, and
 // while the connection waits for its next time slice.
 
 import type { Socket } from 'node:net'
 import { TLS_HANDSHAKE_BYTE } from '@skep/cli/tls/server-tls.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import {
-  arrivedOverTls,
-  errorCallResponse,
-  isCall,
-  isStream,
-  MAX_CALL_BYTES,
-  type StreamCallResponse,
-} from '../rpc/service.ts'
 import type { Waiter } from './announce/pending-request.ts'
-import { callResponse, httpResponse, pageResponse, streamHead } from './announce/responses.ts'
-import { bodyOf } from './body.ts'
+import { httpResponse } from './announce/responses.ts'
 import type { ClientAddress } from './common/address.ts'
-import { type AddressQuota, CALL_UNITS, CONNECTION_UNITS, PAGE_UNITS, unitsOf } from './common/scheduling.ts'
-import type { ConnectionOwner, ConnectionSource, UpgradeTarget } from './connection-owner.ts'
-import { endOfHead, type Head, INCOMPLETE_HEAD, invalidHead, NOT_HTTP, readHead } from './head.ts'
+import { errorCallResponse, type HttpResponse, MAX_CALL_BYTES, toHttpResponse } from './common/messages.ts'
+import {
+  type AddressQuota,
+  CONNECTION_UNITS,
+  type ConnectionSource,
+  SLOW_PATH_UNITS,
+  unitsOf,
+} from './common/scheduling.ts'
+import type { ConnectionOwner, UpgradeTarget } from './connection-owner.ts'
+import { MAX_HEAD_BYTES } from './fast-path.ts'
+import { Http1Exchange, isIncompleteHead } from './http1-exchange.ts'
 import { UNSENT_BYTES } from './listeners.ts'
-import type { Page } from './pages/pages.ts'
-import { redirectToTls } from './router.ts'
 import { isWebSocket } from './websocket-upgrade.ts'
 
 /** Responses to pipelined requests are flushed when they reach this many bytes. */
@@ -77,19 +74,14 @@ export class Connection implements Waiter, ConnectionSource {
   private partialMs = 0
   private bufferedBytes = 0
   private dropped = 0
-  /** Offset of the request after the current one. */
-  private next = 0
-  /** True if `100 Continue` was sent for the current request. */
-  private continued = false
-  /** The RPC in progress, if any. It is aborted if the client disconnects. */
-  private call: { abort(): void } | null = null
+  /** The slow-path request in progress, if any. */
+  private exchange: Http1Exchange | null = null
+  /** True while a streaming response is being sent. */
   private streaming = false
-  /** Resumes a streaming response after backpressure. */
-  private drained: () => void = () => {}
-  /** Framing options for the pending response. */
+  /** Resumes a slow-path response after backpressure. */
+  private drained: (() => void) | null = null
+  /** True if the connection closes after the pending response. */
   private closeAfter = false
-  private keepAlive = false
-  private headOnly = false
   private readonly socket: Socket
   private readonly owner: ConnectionOwner
 
@@ -135,7 +127,9 @@ export class Connection implements Waiter, ConnectionSource {
     if (!this.backpressured || this.socket.writableLength >= UNSENT_BYTES) return
     this.backpressured = false
     this.account()
-    this.drained()
+    const { drained } = this
+    this.drained = null
+    drained?.()
     this.continue()
   }
 
@@ -143,8 +137,7 @@ export class Connection implements Waiter, ConnectionSource {
 
   private readonly onClose = (): void => {
     this.gone = true
-    this.call?.abort()
-    this.drained()
+    this.exchange?.abort()
     this.rest = ''
     this.owner.hold(-this.bufferedBytes)
     this.bufferedBytes = 0
@@ -168,29 +161,24 @@ export class Connection implements Waiter, ConnectionSource {
         break
       }
       const from = at
-      let response: string
-      if (!this.needsTls && plain.read(text, at)) {
-        const asker = this.trusted ? owner.networks.client(plain.forwardedFor) : this.asker
-        this.closeAfter = plain.close
-        this.keepAlive = false
-        const { kind, query, queryFrom, queryEnd, next } = plain
-        this.busy = !tracker.request(kind, query, queryFrom, queryEnd, asker, this, now)
-        response = this.busy ? '' : httpResponse(tracker.status, tracker.body, this.closeAfter)
-        at = next
-      } else {
-        if (text.charCodeAt(at) === 13 && text.charCodeAt(at + 1) === 10) {
+      if (this.exchange !== null || this.needsTls || !plain.read(text, at)) {
+        if (this.exchange === null && text.startsWith('\r\n', at)) {
           at += 2
           continue
         }
-        if (at === 0 && !this.served && this.detectOtherProtocol(text)) return
-        const end = endOfHead(text, at)
-        if (end === INCOMPLETE_HEAD) break
-        const result = this.handleSlowPath(text, at, end, now)
-        if (this.gone) return
-        if (result === null) break
-        response = result
-        if (end > 0) at = this.next
+        if (this.exchange === null && at === 0 && !this.served && this.detectOtherProtocol(text)) return
+        // Earlier responses go first, because node:http may write `100 Continue` at once.
+        if (out !== '') this.write(out)
+        out = ''
+        at = this.readSlowPath(text, at)
+        if (this.gone || this.closing) return
+        break
       }
+      const asker = this.trusted ? owner.networks.client(plain.forwardedFor) : this.asker
+      this.closeAfter = plain.close
+      at = plain.next
+      this.busy = !tracker.request(plain.kind, plain.query, plain.queryFrom, plain.queryEnd, asker, this, now)
+      const response = this.busy ? '' : httpResponse(tracker.status, tracker.body, this.closeAfter)
       const cost = unitsOf(at - from, response.length)
       units -= cost
       turns.use(place, cost)
@@ -239,7 +227,7 @@ export class Connection implements Waiter, ConnectionSource {
    * Detaches from the socket and hands it to the HTTP/2, WebSocket or TLS handler, which enforces its own
    * limits.
    */
-  private upgrade(rest: string, to: UpgradeTarget): null {
+  private upgrade(rest: string, to: UpgradeTarget): void {
     const { socket } = this
     socket.pause()
     socket.off('data', this.onData)
@@ -248,115 +236,77 @@ export class Connection implements Waiter, ConnectionSource {
     socket.off('error', this.onError)
     socket.off('close', this.onClose)
     this.gone = true
+    this.exchange?.abort()
     this.owner.upgrade(this, socket, rest, to)
-    return null
   }
 
   /**
-   * Handles a request on the slow path. Returns the response, or '' with `busy` set if it will be sent later.
-   * Returns null if the request is incomplete or the connection was upgraded.
+   * Passes the request at text[from..] to node:http, and routes it once enough of it has arrived. Returns the
+   * offset of the unread input.
    */
-  private handleSlowPath(text: string, at: number, end: number, now: number): string | null {
+  private readSlowPath(text: string, from: number): number {
     const { owner } = this
-    const head = end > 0 ? readHead(text, at, end) : end === NOT_HTTP ? BAD_REQUEST : HEADERS_TOO_LARGE
-    const asker = this.trusted ? owner.networks.client(head.forwardedFor) : this.asker
-    this.next = end
-    const redirect = this.needsTls && head.fault === 0 ? redirectToTls(head, this, owner.counts) : null
-    if (redirect !== null) {
-      this.closeAfter = true
-      return this.pageText(redirect)
+    let at = from
+    if (this.exchange === null) {
+      if (isIncompleteHead(text, at)) return at
+      this.exchange = new Http1Exchange((bytes, done) => this.writeSlowPath(bytes, done))
+      at = this.exchange.readHead(text, at)
+      owner.turns.use(this.place, SLOW_PATH_UNITS)
     }
-    if (head.fault === 0 && isCall(head.path)) return this.handleCall(text, end, head, asker)
-    if (owner.webSockets && isWebSocket(head)) return this.upgrade(text.slice(end), head)
-    owner.counts.slowPath++
-    const answer = owner.general({ ...head, secure: this.secure }, asker, this, now)
-    this.closeAfter = head.close
-    this.keepAlive = head.keepAlive
-    this.headOnly = head.method === 'HEAD'
-    switch (answer.kind) {
-      case 'page':
-        return this.pageText(answer.page)
-      case 'tracker':
-        return httpResponse(owner.tracker.status, owner.tracker.body, head.close, head.keepAlive)
-      case 'pages':
-        owner.turns.use(this.place, PAGE_UNITS)
-        void answer.page.then((page) => this.reply(this.pageText(page)))
-        break
-      case 'parked':
-        break
-    }
-    this.busy = true
-    return ''
-  }
-
-  private handleCall(text: string, end: number, head: Head, asker: ClientAddress | null): string | null {
-    const { owner } = this
-    const body = bodyOf(text, end, head, MAX_CALL_BYTES)
-    if (body.kind === 'partial') {
-      const expects = head.fields.some(([name, value]) => name === 'expect' && /^100-continue$/i.test(value))
-      if (expects && !this.continued) this.write('HTTP/1.1 100 Continue\r\n\r\n')
-      this.continued = true
-      return null
-    }
-    this.continued = false
-    this.keepAlive = false
-    this.closeAfter = head.closeAfterBody || body.kind !== 'body'
-    if (body.kind === 'long') {
+    const { exchange } = this
+    const { head, signal } = exchange
+    const needsBody = head !== null && owner.router.needsBody(head)
+    if (needsBody) at = exchange.readBody(text, at)
+    owner.turns.use(this.place, unitsOf(at - from, 0))
+    if (head === null || exchange.errorStatus !== 0) this.sendError(exchange.errorStatus)
+    else if (owner.webSockets && !this.needsTls && isWebSocket(head)) this.upgrade(text.slice(at), head)
+    else if (exchange.bodyTooLarge) {
       owner.counts.badRequests++
-      const message = `a request may have ${MAX_CALL_BYTES} bytes`
-      return callResponse(errorCallResponse(429, 'resource_exhausted', message), true)
-    }
-    if (body.kind !== 'body') {
-      owner.counts.badRequests++
-      return callResponse(errorCallResponse(400, 'invalid_argument', 'the body is broken'), true)
-    }
-    this.next = body.next
-    owner.turns.use(this.place, CALL_UNITS)
-    const { method, path, fields } = head
-    const secure = arrivedOverTls(this, fields)
-    const gone = new AbortController()
-    const { signal } = gone
-    this.call = gone
-    const bytes = Buffer.from(body.text, 'latin1') as Buffer<ArrayBuffer>
-    void owner
-      .call({ httpVersion: '1.1', method, path, fields, body: bytes, asker, signal, secure })
-      .then((answer) => {
-        if (isStream(answer)) return this.stream(answer)
-        this.call = null
-        this.reply(callResponse(answer, this.closeAfter))
-      })
+      const error = errorCallResponse(
+        429,
+        'resource_exhausted',
+        `the request body exceeds ${MAX_CALL_BYTES} bytes`,
+      )
+      void this.respond(exchange, { ...toHttpResponse(error), close: true })
+    } else if (exchange.complete || !needsBody)
+      void this.respond(
+        exchange,
+        owner.router.route({ head, body: exchange.takeBody(), source: this, signal }),
+      )
+    return at
+  }
+
+  private async respond(
+    exchange: Http1Exchange,
+    pending: HttpResponse | Promise<HttpResponse>,
+  ): Promise<void> {
     this.busy = true
-    return ''
+    this.partialMs = 0
+    const response = await pending
+    this.streaming = !(response.body instanceof Uint8Array)
+    if (this.streaming && this.ended) this.socket.destroy()
+    await exchange.send(response, (close) => {
+      this.exchange = null
+      this.streaming = false
+      this.closeAfter = close
+      this.reply('')
+    })
   }
 
-  /**
-   * Sends a streaming response. Closing the connection marks its end, so chunks need no length. The next
-   * chunk is produced only when there is no backpressure.
-   */
-  private async stream(answer: StreamCallResponse): Promise<void> {
-    this.closeAfter = true
-    this.streaming = true
-    if (this.ended) this.socket.destroy()
-    else this.write(streamHead(answer))
-    for await (const piece of answer.body) {
-      if (this.gone) return
-      this.activeMs = monotonicMs()
-      this.write(piece)
-      if (this.backpressured) await new Promise<void>((resolve) => (this.drained = resolve))
-    }
-    this.call = null
-    this.reply('')
-  }
-
-  private pageText(page: Page): string {
-    const more = this.secure ? this.owner.secureFields : {}
-    return pageResponse(page, more, this.headOnly, this.closeAfter, this.keepAlive)
+  /** Writes part of a slow-path response. Calls `done` once there is no backpressure. */
+  private writeSlowPath(bytes: Buffer, done: () => void): void {
+    if (this.gone) return
+    this.activeMs = monotonicMs()
+    if (bytes.length > 0) this.write(bytes)
+    if (this.backpressured) this.drained = done
+    else done()
   }
 
   answer(status: number, body: string): void {
-    this.reply(httpResponse(status, body, this.closeAfter, this.keepAlive))
+    this.reply(httpResponse(status, body, this.closeAfter))
   }
 
+  /** Completes the pending request. `response` is the part of its response that has not been written yet. */
   private reply(response: string): void {
     if (this.gone) return
     this.busy = false
@@ -366,7 +316,7 @@ export class Connection implements Waiter, ConnectionSource {
       this.finish(response)
       return
     }
-    this.write(response)
+    if (response !== '') this.write(response)
     this.continue()
   }
 
@@ -398,21 +348,22 @@ export class Connection implements Waiter, ConnectionSource {
       if (this.rest !== '') this.pause()
       return
     }
-    this.partialMs = this.rest === '' ? 0 : this.partialMs || this.activeMs
+    const idle = this.rest === '' && this.exchange === null
+    this.partialMs = idle ? 0 : this.partialMs || this.activeMs
     if (this.paused) {
       this.paused = false
       this.socket.resume()
     }
     if (!this.ended) return
-    if (this.rest === '') this.socket.end()
-    else this.sendError(BAD_REQUEST)
+    if (idle) this.socket.end()
+    else this.sendError(400)
   }
 
-  private sendError(head: Head): void {
-    const answer = this.owner.general(head, null, this, this.activeMs)
-    this.closeAfter = true
-    this.headOnly = false
-    if (answer.kind === 'page') this.finish(this.pageText(answer.page))
+  /** Rejects a malformed or incomplete request and closes the connection. */
+  private sendError(status: number): void {
+    this.owner.counts.badRequests++
+    this.exchange?.abort()
+    this.finish(httpResponse(status, `${ERROR_MESSAGES[status]}\n`, true))
   }
 
   private pause(): void {
@@ -474,7 +425,7 @@ export class Connection implements Waiter, ConnectionSource {
     if ((this.busy || this.queued) && !this.backpressured) return
     if (this.partialMs !== 0 && nowMs - this.partialMs > FIRST_REQUEST_MS && !unread && !this.closing) {
       owner.counts.connectionsTimedOut++
-      this.sendError(REQUEST_TIMEOUT)
+      this.sendError(408)
       return
     }
     const timeoutMs = unread
@@ -505,6 +456,10 @@ export class Connection implements Waiter, ConnectionSource {
  * The start of the HTTP/2 connection preface (RFC 9113, section 3.4). No HTTP/1.1 request starts this way.
  */
 const HTTP2_PREFACE = 'PRI * HTTP/2.0\r\n\r\n'
-const BAD_REQUEST = invalidHead(400)
-const REQUEST_TIMEOUT = invalidHead(408)
-const HEADERS_TOO_LARGE = invalidHead(431)
+
+const ERROR_MESSAGES: { readonly [status: number]: string } = {
+  400: 'Malformed HTTP request',
+  408: `The request was not complete within ${FIRST_REQUEST_MS / 1000} s`,
+  431: `The request headers exceed ${MAX_HEAD_BYTES} bytes`,
+  505: 'Unsupported HTTP version',
+}

@@ -6,9 +6,7 @@ import { type ClientHttp2Session, connect as connectHttp2, constants } from 'nod
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { test } from 'node:test'
 import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
-import { monotonicMs } from '../../threads/state.ts'
-import { get, hash, query, setUp, until } from './client.case.ts'
-import type { Session } from './http2-connection.ts'
+import { get, hash, query, setUp, sweepAfter, until } from './client.case.ts'
 
 async function send(session: ClientHttp2Session, path: string, method = 'GET') {
   const stream = session.request({ ':method': method, ':path': path })
@@ -137,12 +135,6 @@ test('closes only the affected connection when malformed data follows the prefac
   await until(() => front.counters().connectionsNow === 0)
   assert.equal((await get(port, '/livez')).status, 200)
 })
-
-/** Runs the periodic timeout check as if `ms` milliseconds had passed. */
-function sweepAfter(front: object, ms: number, nearLimit = false): void {
-  const { connections } = front as { connections: Set<Session> }
-  for (const each of connections) each.sweep(monotonicMs() + ms, nearLimit)
-}
 
 for (const [name, requests, nearLimit, stays, ends] of [
   ['after a request', 1, false, 59_000, 61_000],

@@ -9,23 +9,11 @@ import {
 } from 'node:http2'
 import type { Socket } from 'node:net'
 import { monotonicMs } from '../../threads/state.ts'
-import {
-  arrivedOverTls,
-  isCall,
-  isStream,
-  MAX_CALL_BYTES,
-  type StreamCallResponse,
-  type UnaryCallResponse,
-} from '../rpc/service.ts'
-import type { Waiter } from './announce/pending-request.ts'
-import { MAX_TARGET_BYTES } from './announce/query.ts'
-import { PAGE_FIELDS } from './announce/responses.ts'
 import type { ClientAddress } from './common/address.ts'
-import { type AddressQuota, CALL_UNITS, PAGE_UNITS, unitsOf } from './common/scheduling.ts'
-import type { ConnectionOwner, ConnectionSource } from './connection-owner.ts'
-import { decodePath, type Head } from './head.ts'
-import type { Page } from './pages/pages.ts'
-import { redirectToTls } from './router.ts'
+import { type HttpResponse, MAX_CALL_BYTES, type RequestHead } from './common/messages.ts'
+import { type AddressQuota, type ConnectionSource, SLOW_PATH_UNITS, unitsOf } from './common/scheduling.ts'
+import type { ConnectionOwner } from './connection-owner.ts'
+import { parseTarget } from './routes.ts'
 
 /** Maximum number of concurrent streams per connection. */
 const MAX_STREAMS = 100
@@ -45,7 +33,6 @@ const UNREAD_MS = 30_000
 /** Time limit for a client to close the connection after GOAWAY, in milliseconds. */
 const CLOSING_MS = 2000
 
-type Names = { readonly [name: string]: string }
 type Fields = { readonly [name: string]: string | string[] | undefined }
 type Exchange = {
   readonly stream: ServerHttp2Stream
@@ -123,16 +110,14 @@ export class Session {
     const now = monotonicMs()
     this.activeMs = now
     const exchange: Exchange = {
-      ...{
-        stream,
-        fields,
-        sinceMs: now,
-        body: Buffer.alloc(0),
-        answeredMs: 0,
-        whole: false,
-        streams: false,
-        held: 0,
-      },
+      stream,
+      fields,
+      sinceMs: now,
+      body: Buffer.alloc(0),
+      answeredMs: 0,
+      whole: false,
+      streams: false,
+      held: 0,
     }
     stream.on('error', () => {})
     stream.once('close', () => this.end(exchange))
@@ -174,88 +159,42 @@ export class Session {
   }
 
   private serve(exchange: Exchange): void {
-    const { owner, place } = this
-    this.served = true
-    const target = text(exchange.fields[':path'])
-    const mark = target.indexOf('?')
-    const path = decodePath(mark < 0 ? target : target.slice(0, mark))
-    const query = mark < 0 ? '' : target.slice(mark + 1)
-    const asker = this.trusted ? owner.networks.client(text(exchange.fields['x-forwarded-for'])) : this.asker
-    owner.turns.use(place, unitsOf(target.length + exchange.body.length, 0) + CALL_UNITS)
-    const host = text(exchange.fields[':authority'])
-    const needsTls = owner.tls === 'required' && !this.secure
-    const redirect = needsTls ? redirectToTls({ host, path, query }, this, owner.counts) : null
-    if (redirect !== null) this.answer(exchange, this.page(redirect))
-    else if (!isCall(path)) this.handleSlowPath(exchange, path, query, asker)
-    else this.call(exchange, path, asker)
-  }
-
-  private call(exchange: Exchange, path: string, asker: ClientAddress | null): void {
     const { stream, fields, body } = exchange
-    const gone = new AbortController()
-    stream.once('close', () => gone.abort())
-    const list = Object.entries(fields).map(([name, value]) => [name, text(value)] as const)
-    const method = text(fields[':method'])
-    const secure = arrivedOverTls(this, list)
-    const { signal } = gone
-    const request = { httpVersion: '2.0', method, path, fields: list, body, asker, signal, secure }
-    void this.owner.call(request).then((answer) => {
-      if (isStream(answer)) return this.stream(exchange, answer)
-      this.answer(exchange, answer)
-    })
-  }
-
-  private handleSlowPath(exchange: Exchange, path: string, query: string, asker: ClientAddress | null): void {
-    const { owner } = this
-    const { fields, stream } = exchange
-    const waiter: Waiter = {
-      form: null,
-      get gone() {
-        return stream.destroyed
-      },
-      answer: (status, body) => this.answer(exchange, textResponse(status, body)),
+    this.served = true
+    const target = text(fields[':path'])
+    this.owner.turns.use(this.place, unitsOf(target.length + body.length, 0) + SLOW_PATH_UNITS)
+    const { path, query } = parseTarget(target)
+    const head: RequestHead = {
+      httpVersion: '2.0',
+      method: text(fields[':method']),
+      path,
+      query,
+      host: text(fields[':authority'] ?? fields.host),
+      fields: Object.entries(fields).map(([name, value]) => [name, text(value)]),
     }
-    owner.counts.slowPath++
-    const tooLong = path.length + query.length > MAX_TARGET_BYTES
-    const head: Head = {
-      ...{ fault: tooLong ? 414 : 0, method: text(fields[':method']), path, query },
-      ...{ host: text(fields[':authority'] ?? fields.host), accept: text(fields.accept) },
-      ...{ forwardedFor: '', close: false, keepAlive: false, closeAfterBody: false },
-      ...{ bodyBytes: exchange.body.length, fields: [], secure: this.secure },
-    }
-    const answer = owner.general(head, asker, waiter, monotonicMs())
-    switch (answer.kind) {
-      case 'page':
-        this.answer(exchange, this.page(answer.page))
-        break
-      case 'pages':
-        owner.turns.use(this.place, PAGE_UNITS)
-        void answer.page.then((page) => this.answer(exchange, this.page(page)))
-        break
-      case 'tracker':
-        this.answer(exchange, textResponse(owner.tracker.status, owner.tracker.body))
-        break
-      case 'parked':
-        break
-    }
-  }
-
-  private page(page: Page): UnaryCallResponse {
-    return responseOfPage(page, this.secure ? this.owner.secureFields : {})
+    const aborter = new AbortController()
+    stream.once('close', () => aborter.abort())
+    void this.owner.router
+      .route({ head, body, source: this, signal: aborter.signal })
+      .then((response) =>
+        response.body instanceof Uint8Array
+          ? this.respond(exchange, response, response.body)
+          : this.stream(exchange, response, response.body),
+      )
   }
 
   /** Sends a streaming response. The next chunk is produced only after the previous one has drained. */
   private async stream(
     exchange: Exchange,
-    { status, header, body, trailer }: StreamCallResponse,
+    { status, headers, trailer = null }: HttpResponse,
+    body: AsyncIterable<Uint8Array>,
   ): Promise<void> {
     const { stream } = exchange
     exchange.streams = true
     // The client half-closed the connection in the meantime.
     if (this.closingMs !== 0) stream.close(constants.NGHTTP2_CANCEL)
     const waitForTrailers = trailer !== null
-    if (this.isOpen(exchange))
-      stream.respond({ ':status': status, ...Object.fromEntries(header) }, { waitForTrailers })
+    if (this.isOpen(exchange)) stream.respond({ ':status': status, ...headers }, { waitForTrailers })
     for await (const piece of body) {
       if (!this.isOpen(exchange)) return
       this.activeMs = monotonicMs()
@@ -290,29 +229,24 @@ export class Session {
     return false
   }
 
-  private answer(exchange: Exchange, { status, header, body, trailer }: UnaryCallResponse): void {
-    const trailers = trailer === null ? null : Object.fromEntries(trailer)
-    this.respond(exchange, status, Object.fromEntries(header), body, trailers)
-  }
-
   private respond(
     exchange: Exchange,
-    status: number,
-    header: Names,
-    body: Uint8Array<ArrayBuffer>,
-    trailer: Names | null,
+    { status, headers, trailer = null }: HttpResponse,
+    body: Uint8Array,
   ): void {
     const { stream, fields } = exchange
     if (!this.isOpen(exchange)) return
     this.activeMs = monotonicMs()
     exchange.answeredMs = this.activeMs
     if (!this.hold(exchange, body.length)) return
-    const headers = { ':status': status, ...header }
     // Discard any request body that is still arriving.
     stream.resume()
-    if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(trailer))
+    if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(Object.fromEntries(trailer)))
     const bodiless = fields[':method'] === 'HEAD' || (body.length === 0 && trailer === null)
-    stream.respond(headers, { endStream: bodiless, waitForTrailers: trailer !== null && !bodiless })
+    stream.respond(
+      { ':status': status, ...headers },
+      { endStream: bodiless, waitForTrailers: trailer !== null && !bodiless },
+    )
     if (!bodiless) stream.end(body)
   }
 
@@ -376,16 +310,3 @@ const drained = (stream: ServerHttp2Stream): Promise<void> =>
     stream.on('drain', go)
     stream.on('close', go)
   })
-
-const textResponse = (status: number, body: string): UnaryCallResponse => ({
-  status,
-  header: new Headers({ 'content-type': 'text/plain', 'content-length': String(body.length) }),
-  body: Buffer.from(body, 'latin1') as Buffer<ArrayBuffer>,
-  trailer: null,
-})
-
-function responseOfPage({ status, type, body, fields, bare }: Page, more: Page['fields']): UnaryCallResponse {
-  const header = new Headers({ ...(bare ? {} : PAGE_FIELDS), ...fields, ...more, 'content-type': type })
-  if (status === 503) header.set('retry-after', '5')
-  return { status, header, body: Buffer.from(body as string) as Buffer<ArrayBuffer>, trailer: null }
-}

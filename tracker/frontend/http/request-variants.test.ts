@@ -1,5 +1,5 @@
-// Tests that a request gets the same response however it is sent: on the fast path, through the general
-// parser, fragmented, as HTTP/1.0, or half-closed. Every case runs in every variant.
+// Tests that a request gets the same response however it is sent: on the fast path, through
+// node:http, fragmented, as HTTP/1.0, or half-closed. Every case runs in every variant.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -96,8 +96,8 @@ const CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
   ['a scrape of 100 torrents', 'GET', scrape(100), 200, /20:c{20}d8:complete/],
   ['a disabled full scrape', 'GET', '/scrape', 200, /failure reason.*full scrape/],
   ['HEAD of an announce', 'HEAD', announce(1), 405, /^$/],
-  ['POST of an announce', 'POST', announce(1), 405, /not for this path/],
-  ['DELETE of a page', 'DELETE', '/stats', 405, /not for this path/],
+  ['POST of an announce', 'POST', announce(1), 405, /not allowed for this path/],
+  ['DELETE of a page', 'DELETE', '/stats', 405, /not allowed for this path/],
   [
     'a tracker request at /',
     'GET',
@@ -154,7 +154,9 @@ const MALFORMED: readonly (readonly [string, string, number])[] = [
   ['no Host', 'GET /livez HTTP/1.1\r\n\r\n', 400],
   ['two Host headers', 'GET /livez HTTP/1.1\r\nHost: t\r\nHost: u\r\n\r\n', 400],
   ['a target that is not a path', 'GET livez HTTP/1.1\r\nHost: t\r\n\r\n', 400],
-  ['an invalid HTTP/2 preface', 'PRI * HTTP/2.0\r\nHost: t\r\n\r\nSM\r\n\r\n', 505],
+  ['an invalid HTTP/2 preface', 'PRI * HTTP/2.0\r\nHost: t\r\n\r\nSM\r\n\r\n', 400],
+  ['an unsupported version', 'GET /livez HTTP/2.0\r\nHost: t\r\n\r\n', 505],
+  ['CONNECT', 'CONNECT t:80 HTTP/1.1\r\nHost: t\r\n\r\n', 400],
   ['headers that are too long', `GET /livez HTTP/1.1\r\nHost: t\r\nA: ${'a'.repeat(17_000)}\r\n\r\n`, 431],
   ['an endless head', `GET /livez HTTP/1.1\r\nHost: t\r\nA: ${'a'.repeat(17_000)}`, 431],
   ['an incomplete request', 'GET /livez HTTP/1.1\r\nHos', 400],

@@ -25,3 +25,20 @@ const RELAY_ROUTE = new RegExp(`^(/t/([^/]*))?${RELAY_PATH}$`)
 /** Appends the passkey from the path to the query. The last `t` parameter wins. */
 export const withPasskey = (query: string, passkey: string | null): string =>
   passkey === null ? query : `${query}&t=${passkey}`
+
+const ABSOLUTE_TARGET = /^https?:\/\/([^/?#]+)\/?/i
+
+/**
+ * Splits a request target (RFC 9112, section 3.2). `authority` is null unless the target is an absolute URL.
+ * The path is percent-decoded, because encoded and plain characters are equivalent (RFC 3986, section
+ * 6.2.2.2).
+ */
+export function parseTarget(target: string): { authority: string | null; path: string; query: string } {
+  const absolute = ABSOLUTE_TARGET.exec(target)
+  const local = absolute === null ? target : `/${target.slice(absolute[0].length)}`
+  const mark = local.indexOf('?')
+  const path = (mark < 0 ? local : local.slice(0, mark)).replace(/%([0-9a-f]{2})/gi, (_, hex: string) =>
+    String.fromCharCode(Number.parseInt(hex, 16)),
+  )
+  return { authority: absolute?.[1] ?? null, path, query: mark < 0 ? '' : local.slice(mark + 1) }
+}

@@ -10,38 +10,22 @@ import { Store } from '../../swarm/table/store.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
 import { Control, monotonicMs } from '../../threads/state.ts'
 import { Sweeper } from '../../threads/sweeper.ts'
-import { type Publish, Publisher } from '../rpc/publisher.ts'
-import { type CallRequest, type CallResponse, errorCallResponse } from '../rpc/service.ts'
-import { Calls, type CallsOptions } from '../rpc/tracker-service.ts'
-import type { Waiter } from './announce/pending-request.ts'
 import { httpResponse } from './announce/responses.ts'
 import { HttpTracker } from './announce/tracker.ts'
 import { type ClientAddress, parseAddress, TrustedNetworks } from './common/address.ts'
-import { httpCounts } from './common/counters.ts'
-import {
-  type AddressQuota,
-  AddressQuotas,
-  IterationBudget,
-  MESSAGE_UNITS,
-  unitsOf,
-} from './common/scheduling.ts'
-import type { ConnectionOwner, Schedulable, SlowPathResult, UpgradeTarget } from './connection-owner.ts'
+import { httpCounts, type HttpCounts } from './common/counters.ts'
+import { type AddressQuota, AddressQuotas, IterationBudget, MESSAGE_UNITS, unitsOf, type Schedulable, type ConnectionSource } from './common/scheduling.ts'
+import type { ConnectionOwner, UpgradeTarget, TrackedConnection } from './connection-owner.ts'
 import { FastPathParser } from './fast-path.ts'
-import type { Head } from './head.ts'
 import { Connection } from './http1-connection.ts'
 import { Session } from './http2-connection.ts'
 import { Listeners } from './listeners.ts'
-import type { PageSources } from './pages/pages.ts'
-import { singleFlight } from './pages/pages.ts'
+import { type PageSources, singleFlight } from './pages/pages.ts'
 import { readProxyPreamble } from './proxy-protocol.ts'
-import { type GeneralOptions, handleGeneralRequest } from './router.ts'
 import { Handshakes } from './tls-handshakes.ts'
-import {
-  UpgradedConnection,
-  type WebSocketHandler,
-  type WebSocketShare,
-  webSocketPasskey,
-} from './websocket-upgrade.ts'
+import { UpgradedConnection, type WebSocketHandler, type WebSocketShare, webSocketPasskey } from './websocket-upgrade.ts'
+import { headerValue, type RequestHead, type RpcHandler } from './common/messages.ts'
+import { Router } from './router.ts'
 
 /** Interval at which waiting requests are checked, in milliseconds. */
 const SWEEP_MS = 50
@@ -60,47 +44,55 @@ const NEAR_LIMIT_PERCENT = 75
 const MAX_REJECTING = 64
 /** How long a rejected client has to read its error response, in milliseconds. */
 const REJECT_TIMEOUT_MS = 1000
-/** HTTP Strict Transport Security (RFC 6797) for 180 days. */
-const HSTS = { 'Strict-Transport-Security': 'max-age=15552000' }
 /** Timeout for a PROXY protocol header and for a TLS handshake, in milliseconds. */
 const SETUP_TIMEOUT_MS = 10_000
 /** How long HTTP/2 clients have to read their last responses at shutdown, in milliseconds. */
 const SHUTDOWN_GRACE_MS = 1000
 
-export type HttpOptions = PageSources &
-  Pick<CallsOptions, 'list' | 'cluster' | 'rightOf' | 'named'> & {
-    /** Addresses to listen on. */
-    readonly hosts: readonly string[]
-    /** TCP port. 0 picks a free port, the same on all hosts. */
-    readonly port: number
-    readonly store: StoreBuffers
-    readonly control: SharedArrayBuffer
-    readonly producer: ProducerBuffers
-    /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
-    readonly requestTimeoutMs: number
-    /** Maximum number of requests that wait for a leader. */
-    readonly maxWaiting: number
-    readonly maxConnections: number
-    /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
-    readonly minIntervalSeconds: number
-    readonly fullScrape: boolean
-    /**
-     * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate
-     * limiting.
-     */
-    readonly floodThreshold?: number
-    /** Buffer for top-talker statistics (budget/talkers.ts). If absent, none are recorded. */
-    readonly talkers?: SharedArrayBuffer
-    /** Addresses or CIDR blocks of proxies that are trusted to report client addresses. */
-    readonly trustedProxies: readonly string[]
-    /** Proposes a publication record (swarm/publications.ts) to the Raft log. */
-    readonly publish: Publish
-    readonly onError?: (error: unknown) => void
-    /** If absent, WebSockets are not supported. */
-    readonly webSockets?: WebSocketHandler
-    /** If absent or null, TLS is disabled. */
-    readonly tls?: TlsOptions | null
-  }
+export type HttpOptions = PageSources & {
+  /** Addresses to listen on. */
+  readonly hosts: readonly string[]
+  /** TCP port. 0 picks a free port, the same on all hosts. */
+  readonly port: number
+  readonly store: StoreBuffers
+  readonly control: SharedArrayBuffer
+  readonly producer: ProducerBuffers
+  /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
+  readonly requestTimeoutMs: number
+  /** Maximum number of requests that wait for a leader. */
+  readonly maxWaiting: number
+  readonly maxConnections: number
+  /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
+  readonly minIntervalSeconds: number
+  readonly fullScrape: boolean
+  /**
+   * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate
+   * limiting.
+   */
+  readonly floodThreshold?: number
+  /** Buffer for top-talker statistics (budget/talkers.ts). If absent, none are recorded. */
+  readonly talkers?: SharedArrayBuffer
+  /** Addresses or CIDR blocks of proxies that are trusted to report client addresses. */
+  readonly trustedProxies: readonly string[]
+  /** Creates the handler of the gRPC/Connect API. */
+  readonly rpc: (context: RpcContext) => RpcHandler
+  readonly onError?: (error: unknown) => void
+  /** If absent, WebSockets are not supported. */
+  readonly webSockets?: WebSocketHandler
+  /** If absent or null, TLS is disabled. */
+  readonly tls?: TlsOptions | null
+}
+
+/** What the server provides to the gRPC/Connect API. */
+export type RpcContext = {
+  readonly tracker: HttpTracker
+  readonly store: Store
+  readonly counts: HttpCounts
+  /** Maximum time to wait for a commit, in milliseconds. */
+  readonly requestTimeoutMs: number
+  /** Must be called after a request has been passed to the tracker. */
+  readonly worked: () => void
+}
 
 export type TlsOptions = {
   /** With `required`, plaintext requests are redirected to HTTPS. */
@@ -128,15 +120,6 @@ export async function startHttp(options: HttpOptions): Promise<HttpFrontEnd> {
   return front
 }
 
-/** Any open connection that counts against the limits. */
-type TrackedConnection = {
-  readonly asker: ClientAddress
-  readonly place: AddressQuota
-  sweep(nowMs: number, nearLimit: boolean): void
-  farewell(): void
-  close(): void
-}
-
 class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   readonly tracker: HttpTracker
   readonly networks: TrustedNetworks
@@ -146,13 +129,13 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   readonly counts = httpCounts()
   private readonly options: HttpOptions
   private readonly control: Control
-  private readonly generalOptions: GeneralOptions
+  readonly router: Router
   private readonly listeners: Listeners
   private readonly places: AddressQuotas
   private readonly handshakes = new Handshakes()
   private readonly connections = new Set<TrackedConnection>()
   private readonly securing: TlsAcceptor | null
-  private readonly calls: Calls
+  private readonly rpc: RpcHandler
   /** Connections that wait for their next time slice, in order. */
   private queue: Schedulable[] = []
   private heldBytes = 0
@@ -178,23 +161,38 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     })
     const store = new Store(options.store)
     this.denied = new DeniedNetworks(store)
-    const { denied } = this
     this.tracker = new HttpTracker({
-      ...{ ...options, store, denied },
+      ...options,
+      store,
+      denied: this.denied,
       control: this.control,
       counts: this.counts,
       seed: (Math.random() * 2 ** 31) | 1,
     })
-    const { tracker, counts } = this
-    const publisher = new Publisher({ ...options, store, counts })
-    this.calls = new Calls({ ...options, tracker, publisher, counts, worked: () => this.worked() })
-    const onError = options.onError ?? (() => {})
+    const { tracker, counts, networks, turns } = this
+    this.rpc = options.rpc({
+      tracker,
+      store,
+      counts,
+      requestTimeoutMs: options.requestTimeoutMs,
+      worked: () => this.worked(),
+    })
     const pages = {
       ...options,
       stats: singleFlight(async () => options.stats()),
       metricsText: singleFlight(options.metricsText),
     }
-    this.generalOptions = { tracker, counts, pages, onError }
+    this.router = new Router({
+      tracker,
+      rpc: this.rpc,
+      pages,
+      counts,
+      networks,
+      turns,
+      requireTls: this.tls === 'required',
+      hsts: options.tls?.hsts === true,
+      onError: options.onError ?? (() => {}),
+    })
   }
 
   get port(): number {
@@ -209,16 +207,12 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     return this.options.tls?.mode ?? 'off'
   }
 
-  get secureFields(): { readonly [name: string]: string } {
-    return this.options.tls?.hsts === true ? HSTS : {}
-  }
-
   get hosts(): readonly string[] {
     return this.listeners.hosts
   }
 
   async listen(): Promise<void> {
-    await this.calls.warmUp()
+    await this.rpc.warmUp()
     await this.listeners.open((error) => this.fail(error))
     this.sweeper = new Sweeper(SWEEP_MS, () => this.sweep())
   }
@@ -328,7 +322,12 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.worked()
   }
 
-  upgrade(connection: Connection, socket: Socket, rest: string, to: UpgradeTarget): void {
+  upgrade(
+    connection: ConnectionSource & TrackedConnection,
+    socket: Socket,
+    rest: string,
+    to: UpgradeTarget,
+  ): void {
     this.connections.delete(connection)
     if (to === 'tls') this.secure(connection, socket, rest)
     else if (to === 'http2') {
@@ -340,7 +339,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   /**
    * Performs the TLS handshake. The connection keeps the current certificate even if that is replaced later.
    */
-  private secure({ asker, place, trusted }: Connection, socket: Socket, hello: string): void {
+  private secure({ asker, place, trusted }: ConnectionSource, socket: Socket, hello: string): void {
     const handshaking = this.waiting(socket, asker, place)
     this.counts.tls++
     this.securing!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
@@ -359,8 +358,13 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * Hands off a WebSocket. Behind a trusted proxy, it also counts against the limit of the forwarded client
    * address.
    */
-  private webSocket({ asker, place, trusted }: Connection, socket: Socket, head: Head, rest: string): void {
-    const forwarded = trusted ? this.networks.client(head.forwardedFor) : null
+  private webSocket(
+    { asker, place, trusted }: ConnectionSource,
+    socket: Socket,
+    head: RequestHead,
+    rest: string,
+  ): void {
+    const forwarded = trusted ? this.networks.client(headerValue(head.fields, 'x-forwarded-for')) : null
     const own = forwarded === null ? null : this.places.of(forwarded, false)
     const upgraded = new UpgradedConnection(socket, place, asker, (it) => {
       if (own !== null) this.places.leave(own, forwarded!)
@@ -397,16 +401,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     }
   }
 
-  async call(request: CallRequest): Promise<CallResponse> {
-    this.counts.calls++
-    try {
-      return await this.calls.answer(request)
-    } catch (error) {
-      this.generalOptions.onError(error)
-      return errorCallResponse(500, 'internal', 'internal error; see the tracker log')
-    }
-  }
-
   left(connection: TrackedConnection): void {
     this.connections.delete(connection)
     this.places.leave(connection.place, connection.asker)
@@ -422,10 +416,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     const { maxConnections } = this.options
     const spare = Math.max(1, maxConnections >> 6)
     if (!this.stopped && this.connections.size <= maxConnections - spare) void this.listeners.resume()
-  }
-
-  general(head: Head, asker: ClientAddress | null, waiter: Waiter, nowMs: number): SlowPathResult {
-    return handleGeneralRequest(head, asker, waiter, nowMs, this.generalOptions)
   }
 
   hold(bytes: number): boolean {
@@ -491,7 +481,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     return {
       ...this.counts,
       connectionsNow: this.connections.size,
-      callsNow: this.calls.now,
+      callsNow: this.rpc.inFlight,
       pendingNow: this.tracker.pending.size,
       waitingNow: this.tracker.waitingNow,
     }
@@ -505,7 +495,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tracker.sweep(monotonicMs())
     this.tracker.pending.publish(this.control)
     const until = monotonicMs() + this.options.requestTimeoutMs + 4 * SWEEP_MS
-    while ((this.tracker.pending.size > 0 || this.calls.now > 0) && monotonicMs() < until)
+    while ((this.tracker.pending.size > 0 || this.rpc.inFlight > 0) && monotonicMs() < until)
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
     this.sweeper?.stop()
     // Give the last responses one event loop iteration to be flushed.

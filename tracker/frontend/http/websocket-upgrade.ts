@@ -3,9 +3,8 @@
 
 import type { Socket } from 'node:net'
 import type { ClientAddress } from './common/address.ts'
-import type { AddressQuota } from './common/scheduling.ts'
-import type { Schedulable } from './connection-owner.ts'
-import type { Head } from './head.ts'
+import type { RequestHead } from './common/messages.ts'
+import type { AddressQuota, Schedulable } from './common/scheduling.ts'
 import { matchRelayRoute, matchTrackerRoute } from './routes.ts'
 
 /**
@@ -22,19 +21,18 @@ export type WebSocketShare = {
 /** Takes over upgraded sockets. `rest` holds the bytes that were read after the request head. */
 export type WebSocketHandler = (
   socket: Socket,
-  request: Pick<Head, 'method' | 'path' | 'query' | 'fields'> & { readonly passkey: string | null },
+  request: RequestHead & { readonly passkey: string | null },
   rest: Buffer,
   share: WebSocketShare,
 ) => void
 
 /** True for a WebSocket upgrade (RFC 6455, section 4.2.1) on the announce path or an agent relay path. */
-export const isWebSocket = ({ fault, path, fields }: Head): boolean =>
-  fault === 0 &&
+export const isWebSocket = ({ path, fields }: RequestHead): boolean =>
   (matchTrackerRoute(path)?.name === 'announce' || matchRelayRoute(path) !== null) &&
   fields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
 
 /** Returns the passkey from the path or query of a WebSocket URL, or null if there is none. */
-export const webSocketPasskey = ({ path, query }: Head): string | null =>
+export const webSocketPasskey = ({ path, query }: RequestHead): string | null =>
   (matchTrackerRoute(path) ?? matchRelayRoute(path))?.passkey ?? new URLSearchParams(query).get('t')
 
 export class UpgradedConnection {

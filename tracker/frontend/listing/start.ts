@@ -6,8 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import { type CallRequest, type CallResponse, errorCallResponse } from '../http/common/messages.ts'
 import { addressKeyOf } from '../http/common/scheduling.ts'
-import { type CallRequest, type CallResponse, errorCallResponse } from '../rpc/service.ts'
 import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
 
 /** Maximum number of concurrent calls, including streams. Further calls get Unavailable. */

@@ -113,7 +113,10 @@ export class MessageCodec implements RequestCodec, Waiter {
   scraped(counts: readonly Counts[]): void {
     this.scrapeMessage = {
       swarms: counts.map(({ seeders, leechers, completed }, i) => ({
-        ...{ infoHash: this.infoHashes[i]!, seeders, leechers, completed: completed >>> 0 },
+        infoHash: this.infoHashes[i]!,
+        seeders,
+        leechers,
+        completed: completed >>> 0,
       })),
     }
   }
@@ -139,6 +142,10 @@ export const publicationMessage = (
   { publishedSeconds, name, sizeBytes, pieceLengthBytes, filesCount, private: isPrivate }: Publication,
   nowMs: number,
 ): MessageInitShape<typeof PublicationSchema> => ({
-  ...{ name, sizeBytes, pieceLengthBytes, filesCount, private: isPrivate },
+  name,
+  sizeBytes,
+  pieceLengthBytes,
+  filesCount,
+  private: isPrivate,
   ageSeconds: BigInt(Math.max(0, Math.floor(nowMs / 1000) - publishedSeconds)),
 })

@@ -49,7 +49,7 @@ for (const way of Object.keys(RPC_TRANSPORTS)) {
     replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
     assert.match(await rpcErrorOf(publish(5, 'a')), /^PermissionDenied: info_hash not allowed/)
     const bogon = { 'x-forwarded-for': '0.1.2.3' }
-    assert.match(await rpcErrorOf(publish(6, 'a', bogon)), /^PermissionDenied: 0.1.2.3 cannot be/)
+    assert.match(await rpcErrorOf(publish(6, 'a', bogon)), /^PermissionDenied: 0.1.2.3 is not a valid/)
     assert.match(
       await rpcErrorOf(publish(6, 'a', { 'x-forwarded-for': '' })),
       /^FailedPrecondition: the proxy/,

@@ -6,9 +6,8 @@ import type { TestContext } from 'node:test'
 import { Code, ConnectError, createClient, type Transport } from '@connectrpc/connect'
 import { createConnectTransport, createGrpcTransport, createGrpcWebTransport } from '@connectrpc/connect-node'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { hash, setUp } from '../http/client.case.ts'
+import { hash, type SetupOptions, setUp } from '../http/client.case.ts'
 import type { LocalReplicaOptions } from '../http/local-replica.case.ts'
-import type { HttpOptions } from '../http/server.ts'
 
 export const RPC_TRANSPORTS: { readonly [transport: string]: (baseUrl: string) => Transport } = {
   'Connect in JSON over HTTP/1.1': (baseUrl) =>
@@ -26,7 +25,7 @@ export async function service(
   t: TestContext,
   transport: string,
   local: LocalReplicaOptions = {},
-  http: Partial<HttpOptions> = {},
+  http: SetupOptions = {},
 ) {
   const setup = await setUp(t, { trustedProxies: ['127.0.0.1'], ...http }, local)
   const client = createClient(Tracker, RPC_TRANSPORTS[transport]!(`http://127.0.0.1:${setup.port}`))

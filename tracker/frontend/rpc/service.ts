@@ -18,53 +18,18 @@ import {
 import type { UniversalHandler } from '@connectrpc/connect/protocol'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import type { ClientAddress } from '../http/common/address.ts'
+import {
+  type CallRequest,
+  type CallResponse,
+  errorCallResponse,
+  MAX_CALL_BYTES,
+} from '../http/common/messages.ts'
 import { acceptDeprecatedNames } from './aliases.ts'
 
 /** Path prefix of the Tracker service's RPCs. */
 export const TRACKER_RPC_PREFIX = `/${Tracker.typeName}/`
 /** Path prefix of the control API's RPCs, which are forwarded to it. */
 export const CLUSTER_RPC_PREFIX = `/${Cluster.typeName}/`
-export const isCall = (path: string): boolean =>
-  path.startsWith(TRACKER_RPC_PREFIX) || path.startsWith(CLUSTER_RPC_PREFIX)
-/** Maximum request size in bytes. A scrape of 256 hex info_hashes takes 11 KiB of JSON. */
-export const MAX_CALL_BYTES = 16 * 1024
-
-export type CallRequest = {
-  readonly httpVersion: string
-  readonly method: string
-  /** The path without the query. */
-  readonly path: string
-  readonly fields: readonly (readonly [string, string])[]
-  readonly body: Uint8Array<ArrayBuffer>
-  /** The client's address. Null if a trusted proxy did not report it. */
-  readonly asker: ClientAddress | null
-  /** True if the request used TLS, directly or according to a trusted proxy. */
-  readonly secure?: boolean
-  /** Aborted when the client disconnects. */
-  readonly signal: AbortSignal
-}
-
-export const arrivedOverTls = (
-  { secure, trusted }: { readonly secure: boolean; readonly trusted: boolean },
-  fields: CallRequest['fields'],
-): boolean =>
-  secure || (trusted && fields.some(([name, value]) => name === 'x-forwarded-proto' && value === 'https'))
-
-type RpcResponse<Body> = {
-  readonly status: number
-  readonly header: Headers
-  readonly body: Body
-  /** The trailers, which are complete once the body has ended. Null for every protocol except gRPC. */
-  readonly trailer: Headers | null
-}
-export type UnaryCallResponse = RpcResponse<Uint8Array<ArrayBuffer>>
-/** A streaming response. Each chunk is produced on demand. */
-export type StreamCallResponse = RpcResponse<AsyncIterable<Uint8Array<ArrayBuffer>>>
-export type CallResponse = UnaryCallResponse | StreamCallResponse
-
-export const isStream = (answer: CallResponse): answer is StreamCallResponse =>
-  !(answer.body instanceof Uint8Array)
 
 export class Service {
   private readonly handlers = new Map<string, UniversalHandler>()
@@ -98,7 +63,11 @@ export class Service {
         'gRPC requires HTTP/2; over HTTP/1.1, use gRPC-Web or Connect',
       )
     const { status, ...rest } = await handler({
-      ...{ httpVersion, method, header, signal, url: `http://tracker${path}` },
+      httpVersion,
+      method,
+      header,
+      signal,
+      url: `http://tracker${path}`,
       body: once(body),
       contextValues: context,
     })
@@ -124,16 +93,6 @@ export class Service {
     return { status, header: responseHeader, body: whole, trailer }
   }
 }
-
-/**
- * Returns an error response in Connect's JSON format, for errors that occur before a protocol is selected.
- */
-export const errorCallResponse = (status: number, code: string, message: string): UnaryCallResponse => ({
-  status,
-  header: new Headers({ 'content-type': 'application/json' }),
-  body: Buffer.from(JSON.stringify({ code, message })),
-  trailer: null,
-})
 
 function isMessage(schema: DescMessage, body: Uint8Array): boolean {
   try {

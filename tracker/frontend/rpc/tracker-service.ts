@@ -12,22 +12,21 @@ import {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { monotonicMs } from '../../threads/state.ts'
 import type { SignedCall } from '../auth/presented-credential.ts'
-import { ANNOUNCE, type HttpTracker, SCRAPE } from '../http/announce/tracker.ts'
+import { ANNOUNCE, SCRAPE } from '../http/announce/tracker.ts'
 import { addressText, type ClientAddress } from '../http/common/address.ts'
-import type { HttpCounts } from '../http/common/counters.ts'
-import { type Credential, MessageCodec, type RpcAnnounce } from './message-codec.ts'
-import type { NamedPeers } from './peer-names.ts'
-import { mayRead, type RpcPermission, throwReadDenied } from './permissions.ts'
-import type { Publisher } from './publisher.ts'
+import type { RpcHandler } from '../http/common/messages.ts'
 import {
   type CallRequest,
   type CallResponse,
-  CLUSTER_RPC_PREFIX,
   isStream,
-  Service,
   type StreamCallResponse,
-  TRACKER_RPC_PREFIX,
-} from './service.ts'
+} from '../http/common/messages.ts'
+import type { RpcContext } from '../http/server.ts'
+import { type Credential, MessageCodec, type RpcAnnounce } from './message-codec.ts'
+import type { NamedPeers } from './peer-names.ts'
+import { mayRead, type RpcPermission, throwReadDenied } from './permissions.ts'
+import { type Publish, Publisher } from './publisher.ts'
+import { CLUSTER_RPC_PREFIX, Service, TRACKER_RPC_PREFIX } from './service.ts'
 
 const CLIENT_ADDRESS = createContextKey<ClientAddress | null>(null)
 const PERMISSION = createContextKey<RpcPermission>('anybody')
@@ -44,9 +43,8 @@ const LIST_PATHS: readonly string[] = [Tracker.method.listSwarms.name, Tracker.m
 )
 
 export type CallsOptions = {
-  readonly tracker: HttpTracker
-  readonly publisher: Publisher
-  readonly counts: HttpCounts
+  /** Proposes a publication record to the Raft log. */
+  readonly publish: Publish
   /** Records the peer names from successful announces. If absent, names are not recorded. */
   readonly named?: NamedPeers
   /** Serves the RPCs in `LIST_PATHS`, which are already authorized. Never rejects. */
@@ -57,18 +55,22 @@ export type CallsOptions = {
    * Returns the permission of a call, given its `authorization` header ('' if absent) and its source address.
    */
   readonly rightOf: (authorization: string, address: string) => RpcPermission
-  /** Called after a request has been passed to the tracker. */
-  readonly worked: () => void
 }
 
-export class Calls {
-  /** Number of calls in progress. */
-  now = 0
-  private readonly o: CallsOptions
+/** Returns the value for the HTTP server's `rpc` option. */
+export const trackerRpc =
+  (options: CallsOptions) =>
+  (context: RpcContext): RpcHandler =>
+    new Calls({ ...options, ...context })
+
+class Calls implements RpcHandler {
+  inFlight = 0
+  private readonly o: CallsOptions & RpcContext
   private readonly service: Service
 
-  constructor(options: CallsOptions) {
+  constructor(options: CallsOptions & RpcContext) {
     this.o = options
+    const publisher = new Publisher(options)
     const announce = async (said: RpcAnnounce, passkey: string, context: HandlerContext) =>
       (
         await this.dispatch(ANNOUNCE, new MessageCodec(said, [], credentialOf(passkey, context)), context)
@@ -87,7 +89,7 @@ export class Calls {
       })
       router.rpc(Tracker.method.publish, (request, context) => {
         const { values } = context
-        return options.publisher.answer(request, values.get(CLIENT_ADDRESS), values.get(PERMISSION), (said) =>
+        return publisher.answer(request, values.get(CLIENT_ADDRESS), values.get(PERMISSION), (said) =>
           announce(said, request.passkey, context),
         )
       })
@@ -117,8 +119,12 @@ export class Calls {
     })
   }
 
-  async answer(request: CallRequest): Promise<CallResponse> {
-    this.now++
+  matches(path: string): boolean {
+    return path.startsWith(TRACKER_RPC_PREFIX) || path.startsWith(CLUSTER_RPC_PREFIX)
+  }
+
+  async handle(request: CallRequest): Promise<CallResponse> {
+    this.inFlight++
     try {
       if (request.path.startsWith(CLUSTER_RPC_PREFIX)) return await this.o.cluster(request)
       const right = this.rightOf(request)
@@ -131,7 +137,7 @@ export class Calls {
       context.set(SIGNED, signedCall(request))
       return await this.service.answer(request, context)
     } finally {
-      this.now--
+      this.inFlight--
     }
   }
 
@@ -161,16 +167,21 @@ export class Calls {
   async warmUp(): Promise<void> {
     const body = JSON.stringify({ infoHash: '', peerId: '', port: 70_000 })
     for (const name of ['Announce', 'Scrape', 'Publish'])
-      await this.answer({
-        ...{ httpVersion: '1.1', method: 'POST', path: TRACKER_RPC_PREFIX + name },
-        ...{ fields: [['content-type', 'application/json']], body: Buffer.from(body), asker: null },
+      await this.handle({
+        httpVersion: '1.1',
+        method: 'POST',
+        path: TRACKER_RPC_PREFIX + name,
+        fields: [['content-type', 'application/json']],
+        body: Buffer.from(body),
+        asker: null,
         signal: new AbortController().signal,
       })
   }
 }
 
 const credentialOf = (passkey: string, { values }: HandlerContext): Credential => ({
-  ...{ passkey, signed: values.get(SIGNED) },
+  passkey,
+  signed: values.get(SIGNED),
 })
 
 /** Returns the signature fields of a call, or null if it is not signed. */
@@ -184,8 +195,13 @@ function signedCall({ fields, path, body }: CallRequest): SignedCall | null {
 function announceOf(request: AnnounceRequest): RpcAnnounce {
   const { infoHash, peerId, port, key, numwant, leftBytes, downloadedBytes, uploadedBytes, event } = request
   const said = {
-    ...{ port, key, numwant: numwant ?? null, left: leftBytes ?? null },
-    ...{ downloaded: downloadedBytes, uploaded: uploadedBytes, event: EVENTS[event as keyof typeof EVENTS] },
+    port,
+    key,
+    numwant: numwant ?? null,
+    left: leftBytes ?? null,
+    downloaded: downloadedBytes,
+    uploaded: uploadedBytes,
+    event: EVENTS[event as keyof typeof EVENTS],
   }
   return { infoHash, peerId, said }
 }

@@ -10,8 +10,12 @@ import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { ROOT_TOKEN_NAME, type Tokens } from '../../admin/auth/tokens.ts'
 import { addressText } from '../../frontend/http/common/address.ts'
+import {
+  type CallRequest,
+  type CallResponse,
+  errorCallResponse,
+} from '../../frontend/http/common/messages.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
-import { type CallRequest, type CallResponse, errorCallResponse } from '../../frontend/rpc/service.ts'
 
 /**
  * Maximum number of concurrent calls. It is below the control API's limit, to leave capacity for `skep ctl`.

@@ -10,7 +10,9 @@ import type { WatchedKeys } from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from '../../frontend/http/server.ts'
 import { startListing } from '../../frontend/listing/start.ts'
+import type { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
+import { trackerRpc } from '../../frontend/rpc/tracker-service.ts'
 import { startWebFrontEnd } from '../../frontend/ws/front-end.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
@@ -19,10 +21,8 @@ import { ControlRelay, type ControlRelayOptions } from './control-relay.ts'
 import type { Tls } from './tls.ts'
 import { webUiFile } from './web-ui.ts'
 
-type Options = Omit<
-  HttpOptions,
-  'publish' | 'list' | 'app' | 'cluster' | 'rightOf' | 'webSockets' | 'tls'
-> & {
+type Options = Omit<HttpOptions, 'rpc' | 'app' | 'webSockets' | 'tls'> & {
+  readonly named: NamedPeers
   readonly tls: Tls | null
   readonly controlHost: string
   readonly log: Logger
@@ -77,11 +77,14 @@ export async function openHttp(
   const web = await startWebFrontEnd({ ...options, producer: options.web })
   const http = await startHttp({
     ...options,
-    publish: replica.publish,
-    list: (request) => listing.call(request),
+    rpc: trackerRpc({
+      publish: replica.publish,
+      list: (request) => listing.call(request),
+      cluster: (request) => relay.call(request),
+      rightOf,
+      named: options.named,
+    }),
     app: webUiFile,
-    cluster: (request) => relay.call(request),
-    rightOf,
     webSockets: web.take,
   })
   return {

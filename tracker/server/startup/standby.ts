@@ -4,7 +4,7 @@
 
 import type { LifecycleRequest } from '../../admin/control/cluster.ts'
 import { type HttpFrontEnd, startHttp } from '../../frontend/http/server.ts'
-import { errorCallResponse } from '../../frontend/rpc/service.ts'
+import { errorCallResponse } from '../../frontend/http/common/messages.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { producerBuffers } from '../../threads/producer.ts'
 import { Control, controlBuffer, STOPPING } from '../../threads/state.ts'
@@ -12,6 +12,7 @@ import { httpLimitsOf } from '../components.ts'
 import { createControlRelay, type Member } from '../listeners/http.ts'
 import { webUiFile } from '../listeners/web-ui.ts'
 import type { BaseServices, RunOptions } from './base-services.ts'
+import { trackerRpc } from '../../frontend/rpc/tracker-service.ts'
 
 /** Size of the placeholder table, which is never accessed. */
 const TABLE_BYTES = 1024 * 1024
@@ -86,13 +87,18 @@ async function openStandbyHttp(
   const { relay, rightOf } = createControlRelay({ ...config, tls }, controlListener, async () => members)
   const http = await startHttp({
     ...{ ...config, ...httpLimitsOf(config), hosts, port, udpPort: 0 },
-    ...{ version, tls, control, rightOf },
+    version,
+    tls,
+    control,
     store: allocate(limitsFor(TABLE_BYTES, false), true),
     producer: producerBuffers(RING, RING),
-    publish: async () => 'refused',
-    list: async () => errorCallResponse(503, 'unavailable', controlListener.pendingReason()),
+    rpc: trackerRpc({
+      publish: async () => 'refused',
+      list: async () => errorCallResponse(503, 'unavailable', controlListener.pendingReason()),
+      cluster: (request) => relay.call(request),
+      rightOf,
+    }),
     app: webUiFile,
-    cluster: (request) => relay.call(request),
     stats: () => ({}),
     metricsText: async () => '',
     ready: () => controlListener.ready(),

@@ -1,10 +1,8 @@
 // Builds bencoded tracker responses (BEP 3, 7, 23, 24, 31, 48) and HTTP/1.1 response framing, as strings with
 // one character per byte.
 
+import { STATUS_CODES } from 'node:http'
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
-import type { StreamCallResponse, UnaryCallResponse } from '../../rpc/service.ts'
-import { PAGE_POLICY } from '../pages/html.ts'
-import type { Page } from '../pages/pages.ts'
 
 /**
  * HTTP statuses of tracker responses. Failures that the user should see are sent with 200, because most
@@ -13,7 +11,7 @@ import type { Page } from '../pages/pages.ts'
 export const OK = 200
 export const UNAVAILABLE = 503
 /** Value of the Retry-After header in a 503 response, in seconds. */
-const RETRY_AFTER_SECONDS = 5
+export const RETRY_AFTER_SECONDS = 5
 
 export type Counts = { readonly seeders: number; readonly leechers: number; readonly completed: number }
 
@@ -91,85 +89,10 @@ export function scrapeReply(entries: Map<string, Counts>, minRequestInterval: nu
   return `d5:filesd${files}e${flags}e`
 }
 
-const STATUS_TEXT: { readonly [status: number]: string } = {
-  ...{
-    307: 'Temporary Redirect',
-    401: 'Unauthorized',
-    403: 'Forbidden',
-    409: 'Conflict',
-    415: 'Unsupported Media Type',
-  },
-  ...{
-    429: 'Too Many Requests',
-    499: 'Client Closed Request',
-    501: 'Not Implemented',
-    504: 'Gateway Timeout',
-  },
-  ...{ 200: 'OK', 400: 'Bad Request', 404: 'Not Found', 405: 'Method Not Allowed', 408: 'Request Timeout' },
-  ...{ 414: 'URI Too Long', 431: 'Request Header Fields Too Large', 500: 'Internal Server Error' },
-  ...{ 503: 'Service Unavailable', 505: 'HTTP Version Not Supported' },
-}
-
-const connectionHeader = (close: boolean, keepAlive: boolean): string =>
-  close ? 'Connection: close\r\n' : keepAlive ? 'Connection: keep-alive\r\n' : ''
-
-/**
- * Returns a complete HTTP/1.1 response with `body`. `keepAlive` adds `Connection: keep-alive`, for HTTP/1.0
- * clients.
- */
-export function httpResponse(status: number, body: string, close: boolean, keepAlive = false): string {
+/** Returns a complete HTTP/1.1 response with a plain text body. */
+export function httpResponse(status: number, body: string, close: boolean): string {
   const extra =
     (status === UNAVAILABLE ? `Retry-After: ${RETRY_AFTER_SECONDS}\r\n` : '') +
-    connectionHeader(close, keepAlive)
-  return `HTTP/1.1 ${status} ${STATUS_TEXT[status]}\r\nContent-Type: text/plain\r\nContent-Length: ${body.length}\r\n${extra}\r\n${body}`
-}
-
-/** Default header fields of every page. */
-export const PAGE_FIELDS: { readonly [name: string]: string } = {
-  'Cache-Control': 'no-store',
-  Vary: 'Accept',
-  'X-Content-Type-Options': 'nosniff',
-  'Referrer-Policy': 'no-referrer',
-  'Content-Security-Policy': PAGE_POLICY,
-}
-const linesOf = (fields: { readonly [name: string]: string }): string =>
-  Object.entries(fields)
-    .map(([name, value]) => `${name}: ${value}\r\n`)
-    .join('')
-const PAGE_LINES = linesOf(PAGE_FIELDS)
-
-/** Returns the complete response for a page. The body is omitted if `headOnly` is true. */
-export function pageResponse(
-  page: Page,
-  more: Page['fields'],
-  headOnly: boolean,
-  close: boolean,
-  keepAlive: boolean,
-): string {
-  const body = (typeof page.body === 'string' ? Buffer.from(page.body) : page.body).toString('latin1')
-  const own = linesOf({ ...page.fields, ...more })
-  const extra = own + (page.status === 503 ? `Retry-After: ${RETRY_AFTER_SECONDS}\r\n` : '')
-  return (
-    `HTTP/1.1 ${page.status} ${STATUS_TEXT[page.status]}\r\nDate: ${new Date().toUTCString()}\r\n` +
-    `Content-Type: ${page.type}\r\nContent-Length: ${body.length}\r\n` +
-    (page.bare ? '' : PAGE_LINES) +
-    `${extra}${connectionHeader(close, keepAlive)}\r\n${headOnly ? '' : body}`
-  )
-}
-
-/** Returns the complete response for a unary RPC. */
-export const callResponse = ({ status, header, body }: UnaryCallResponse, close: boolean): string =>
-  `${callHead(status, header)}Content-Length: ${body.length}\r\n` +
-  `${connectionHeader(close, false)}\r\n${Buffer.from(body).toString('latin1')}`
-
-/** Returns the head of a streaming response. The stream ends by closing the connection. */
-export const streamHead = ({ status, header }: StreamCallResponse): string =>
-  `${callHead(status, header)}${connectionHeader(true, false)}\r\n`
-
-function callHead(status: number, header: Headers): string {
-  let fields = ''
-  header.forEach((value, name) => {
-    if (name !== 'content-length') fields += `${name}: ${value}\r\n`
-  })
-  return `HTTP/1.1 ${status} ${STATUS_TEXT[status] ?? 'Error'}\r\n${fields}`
+    (close ? 'Connection: close\r\n' : '')
+  return `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nContent-Type: text/plain\r\nContent-Length: ${body.length}\r\n${extra}\r\n${body}`
 }

@@ -12,8 +12,8 @@ const ADDRESS_UNITS = 256
 export const CONNECTION_UNITS = 64
 /** Cost of rendering a page, where an announce costs 1. */
 export const PAGE_UNITS = 16
-/** Cost of an RPC. */
-export const CALL_UNITS = 8
+/** Cost of a request that does not take the fast path. */
+export const SLOW_PATH_UNITS = 8
 /** Cost of a WebSocket message. */
 export const MESSAGE_UNITS = 4
 
@@ -52,6 +52,19 @@ export class AddressQuota {
     this.used += units
   }
 }
+
+/** The remote side of a connection, as used for limits and responses. */
+export type ConnectionSource = {
+  readonly asker: ClientAddress
+  /** True for a trusted proxy, whose X-Forwarded-For header is used. */
+  readonly trusted: boolean
+  readonly place: AddressQuota
+  /** True if the connection uses TLS. */
+  readonly secure: boolean
+}
+
+/** Something that can be scheduled for the next event loop iteration. */
+export type Schedulable = { turn(): void }
 
 export class IterationBudget {
   private turn = 0

@@ -1,9 +1,9 @@
 // Routes the non-tracker pages: the start page, statistics, metrics, probes and the web UI. Their data comes
 // from `PageSources`.
 
-import type { Head } from '../head.ts'
+import { headerValue, type RequestHead } from '../common/messages.ts'
 import type { Probe } from '../health/health.ts'
-import { announceUrls, type Figures, startPage, statsPage } from './html.ts'
+import { announceUrls, type Figures, PAGE_POLICY, startPage, statsPage } from './html.ts'
 
 export type PageSources = {
   readonly version: string
@@ -31,10 +31,19 @@ export type Page = {
   readonly bare?: true
 }
 
+/** Default header fields of every page. */
+export const PAGE_FIELDS: { readonly [name: string]: string } = {
+  'Cache-Control': 'no-store',
+  Vary: 'Accept',
+  'X-Content-Type-Options': 'nosniff',
+  'Referrer-Policy': 'no-referrer',
+  'Content-Security-Policy': PAGE_POLICY,
+}
+
 const TEXT = 'text/plain; charset=utf-8'
-const text = (status: number, body: string): Page => ({ status, type: TEXT, body: `${body}\n` })
+export const textPage = (status: number, body: string): Page => ({ status, type: TEXT, body: `${body}\n` })
 const probe = ({ ok, reason, note = '' }: Probe): Page =>
-  text(ok ? 200 : 503, ok ? `ok${note && `\n${note}`}` : reason)
+  textPage(ok ? 200 : 503, ok ? `ok${note && `\n${note}`}` : reason)
 const html = (body: string): Page => ({ status: 200, type: 'text/html; charset=utf-8', body })
 /** True if the Accept header lists text/html explicitly, as browsers do and API clients do not. */
 const acceptsHtml = (accept: string): boolean =>
@@ -44,8 +53,8 @@ export const PATHS = ['/', '/announce', '/scrape', '/app', '/stats', '/metrics',
 
 /** Renders the resource at `path`, adapted to the request's Host and Accept headers. */
 export async function pageOf(
-  path: string,
-  { host, accept, secure = false, fields }: Pick<Head, 'host' | 'accept' | 'secure' | 'fields'>,
+  { path, host, fields }: RequestHead,
+  secure: boolean,
   sources: PageSources,
 ): Promise<Page> {
   const { version, udpPort, ready } = sources
@@ -57,7 +66,8 @@ export async function pageOf(
     }
     case '/stats': {
       const stats = await sources.stats()
-      if (acceptsHtml(accept)) return html(statsPage(version, ready(), stats as Figures))
+      if (acceptsHtml(headerValue(fields, 'accept')))
+        return html(statsPage(version, ready(), stats as Figures))
       const announce = announceUrls(host, udpPort, secure)
       return {
         status: 200,
@@ -76,12 +86,11 @@ export async function pageOf(
     case '/readyz':
       return probe(sources.ready())
     case '/robots.txt':
-      return text(200, 'User-agent: *\nDisallow: /')
+      return textPage(200, 'User-agent: *\nDisallow: /')
     default: {
-      const encodings = fields.find(([name]) => name === 'accept-encoding')?.[1] ?? ''
-      const part = sources.app(path, encodings)
+      const part = sources.app(path, headerValue(fields, 'accept-encoding'))
       if (part !== null) return part
-      return text(404, `Not found. This BitTorrent tracker serves ${PATHS.join(' ')}`)
+      return textPage(404, `Not found. This BitTorrent tracker serves ${PATHS.join(' ')}`)
     }
   }
 }

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { type AddressInfo, connect } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { WebSocket } from 'ws'
 import { webCounts } from './counters.ts'
@@ -31,7 +31,7 @@ class Fixture {
     },
     closed: () => this.closedCount++,
   })
-  private readonly server = createServer()
+  readonly server = createServer()
 
   async open(t: TestContext): Promise<void> {
     this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
@@ -87,6 +87,14 @@ test('accepts text and binary messages, and closes with 1009 on an oversized one
   const [code] = await once(socket, 'close')
   await w.until(() => w.closedCount === 1)
   assert.deepEqual([code, w.received, w.counts.closedProtocolError], [1009, ['hello', 'é'], 1])
+})
+
+test('responds with 400 to a handshake without Sec-WebSocket-Key', async (t) => {
+  const w = new World()
+  await w.open(t)
+  const socket = connect((w.server.address() as AddressInfo).port, '127.0.0.1')
+  socket.write('GET /announce HTTP/1.1\r\nHost: t\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n')
+  assert.match(Buffer.concat(await socket.toArray()).toString(), /^HTTP\/1\.1 400 .*Sec-WebSocket-Key/s)
 })
 
 test('keeps clients that respond to pings, and closes unresponsive ones and those without torrents', async (t) => {

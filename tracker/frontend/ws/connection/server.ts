@@ -88,8 +88,6 @@ export class WebSockets {
       allowSynchronousEvents: false,
       maxPayload: options.maxMessageBytes,
     })
-    // Drop the connection if the handshake is invalid.
-    this.server.on('wsClientError', (_error, socket) => socket.destroy())
   }
 
   get size(): number {

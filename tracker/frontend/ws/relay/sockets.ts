@@ -78,7 +78,6 @@ export class AgentSockets {
   constructor(options: AgentSocketsOptions) {
     this.options = options
     this.calls = new AgentCalls(this.agents, options.relay)
-    this.server.on('wsClientError', (_error, socket) => socket.destroy())
   }
 
   get agentCount(): number {

@@ -1,0 +1,177 @@
+// One HTTP/1.x request that does not take the fast path, with its response. node:http parses the request and
+// serializes the response over an in-memory stream. The connection keeps the socket, so that it can enforce
+// its limits and return to the fast path afterwards (docs/decisions/0031-http-parsing.md).
+
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { Duplex } from 'node:stream'
+import { type HttpResponse, MAX_CALL_BYTES, type RequestHead } from './common/messages.ts'
+import { MAX_HEAD_BYTES } from './fast-path.ts'
+import { parseTarget } from './routes.ts'
+
+/** Ends a request head, and also a chunked body (RFC 9112, sections 2.1 and 7.1). */
+const BLANK_LINE = '\r\n\r\n'
+/** Maximum size of a chunked body including its framing, in bytes. */
+const MAX_CHUNKED_BYTES = 8 * MAX_CALL_BYTES
+
+/** The server never listens. Each exchange connects to it with its own stream. */
+const server = createServer({
+  maxHeaderSize: 2 * MAX_HEAD_BYTES,
+  requireHostHeader: false,
+  keepAliveTimeout: 0,
+})
+// By default Node drops excess headers, which could hide Content-Length. MAX_HEAD_BYTES bounds their number.
+server.maxHeadersCount = 0
+for (const event of ['request', 'checkExpectation'])
+  server.on(event, (request: IncomingMessage, response: ServerResponse) =>
+    request.socket.emit('request', request, response),
+  )
+server.on('clientError', (_error, stream) => stream.destroy())
+
+/** True if text[at..] looks like the start of a request head whose remainder has not arrived yet. */
+export function isIncompleteHead(text: string, at: number): boolean {
+  if (text.length - at > MAX_HEAD_BYTES || text.includes(BLANK_LINE, at)) return false
+  const lineFeed = text.indexOf('\n', at)
+  return /[a-z\r]/i.test(text[at]!) && (lineFeed < 0 || text[lineFeed - 1] === '\r')
+}
+
+export class Http1Exchange {
+  /** The request head, once it is parsed and valid. */
+  head: RequestHead | null = null
+  /** HTTP status of the reason why the request is invalid, or 0. */
+  errorStatus = 0
+  /** True if the body exceeds MAX_CALL_BYTES. */
+  bodyTooLarge = false
+  private readonly stream: Duplex
+  private readonly aborter = new AbortController()
+  private request!: IncomingMessage
+  private response!: ServerResponse
+  private bodyBytesRead = 0
+  /** Resumes a streaming response that waits for its last chunk to be written. */
+  private resumeStream = (): void => {}
+
+  /** `write` sends response bytes to the client, and calls `done` when it can take more. */
+  constructor(write: (bytes: Buffer, done: () => void) => void) {
+    this.stream = new Duplex({
+      read() {},
+      writev: (chunks, done) => write(Buffer.concat(chunks.map(({ chunk }) => chunk)), done),
+    })
+    this.stream.on('request', (request: IncomingMessage, response: ServerResponse) => {
+      this.request = request
+      this.response = response
+    })
+    server.emit('connection', this.stream)
+  }
+
+  /** True once the whole request has been parsed. */
+  get complete(): boolean {
+    return this.head !== null && this.request.complete
+  }
+
+  /** Aborted when the client disconnects before the response is complete. */
+  get signal(): AbortSignal {
+    return this.aborter.signal
+  }
+
+  /** Returns the request body. Call it once. */
+  takeBody(): Buffer<ArrayBuffer> {
+    return (this.request.read(this.request.readableLength) as Buffer<ArrayBuffer> | null) ?? Buffer.alloc(0)
+  }
+
+  /**
+   * Parses the head at text[at..], which has one character per byte and for which `isIncompleteHead` is
+   * false. Sets `head` or `errorStatus`, and returns the offset after the head.
+   */
+  readHead(text: string, at: number): number {
+    const blank = text.indexOf(BLANK_LINE, at)
+    const end = blank < 0 ? text.length : blank + BLANK_LINE.length
+    if (end - at > MAX_HEAD_BYTES) this.errorStatus = 431
+    else if (!this.parse(text.slice(at, end)) || this.request === undefined) this.errorStatus = 400
+    else if (this.request.httpVersionMajor !== 1) this.errorStatus = 505
+    else {
+      this.head = headOf(this.request)
+      if (this.head === null) this.errorStatus = 400
+    }
+    return end
+  }
+
+  /**
+   * Parses as much of the body at text[at..] as is possible without reading into the next request. Returns
+   * the offset of the unread input, which must be passed again once more has arrived.
+   */
+  readBody(text: string, from: number): number {
+    const { request } = this
+    const length = Number(request.headers['content-length'] ?? 0)
+    let at = from
+    while (!request.complete) {
+      // Node does not report where a request ends, so stop at each offset where it could.
+      const blank = length > 0 ? -1 : text.indexOf(BLANK_LINE, at)
+      const end = length > 0 ? at + length : blank < 0 ? text.length + 1 : blank + BLANK_LINE.length
+      this.bodyTooLarge = length > MAX_CALL_BYTES || this.bodyBytesRead + end - at > MAX_CHUNKED_BYTES
+      if (this.bodyTooLarge || end > text.length) break
+      if (!this.parse(text.slice(at, end))) this.errorStatus = 400
+      this.bodyBytesRead += end - at
+      at = end
+      this.bodyTooLarge = request.readableLength > MAX_CALL_BYTES
+      if (this.bodyTooLarge || this.errorStatus !== 0) break
+    }
+    return at
+  }
+
+  /** Runs Node's parser synchronously. Returns false if it rejects the input. */
+  private parse(input: string): boolean {
+    this.stream.emit('data', Buffer.from(input, 'latin1'))
+    return !this.stream.destroyed
+  }
+
+  /**
+   * Sends the response, and calls `done` afterwards unless the exchange is aborted. `close` is true if the
+   * connection must be closed, which is the case after a stream and if a request body was left unread.
+   */
+  async send({ status, headers, body, close }: HttpResponse, done: (close: boolean) => void): Promise<void> {
+    const { response, stream } = this
+    const isUnary = body instanceof Uint8Array
+    const keepAlive = response.shouldKeepAlive && this.complete && isUnary && close !== true
+    response.statusCode = status
+    for (const [name, value] of Object.entries(headers)) response.setHeader(name, value)
+    response.setHeader('Connection', keepAlive ? 'keep-alive' : 'close')
+    if (isUnary) response.setHeader('Content-Length', body.length)
+    else {
+      response.flushHeaders()
+      for await (const chunk of body) {
+        if (stream.destroyed) return
+        await new Promise<void>((resolve) => {
+          this.resumeStream = resolve
+          response.write(chunk, () => resolve())
+        })
+      }
+    }
+    response.end(isUnary ? body : '', () => {
+      stream.destroy()
+      done(!keepAlive)
+    })
+  }
+
+  /** Cancels the request and releases Node's parser. */
+  abort(): void {
+    this.aborter.abort()
+    this.stream.destroy()
+    this.resumeStream()
+  }
+}
+
+/** Returns the head of a request, or null if its Host header or target is invalid (RFC 9112, section 3.2). */
+function headOf({
+  method = '',
+  url = '',
+  rawHeaders,
+  httpVersionMinor,
+}: IncomingMessage): RequestHead | null {
+  const fields: [string, string][] = []
+  for (let i = 0; i < rawHeaders.length; i += 2)
+    fields.push([rawHeaders[i]!.toLowerCase(), rawHeaders[i + 1]!])
+  const hosts = fields.filter(([name]) => name === 'host')
+  if (hosts.length > 1 || (hosts.length === 0 && httpVersionMinor > 0)) return null
+  const { authority, path, query } = parseTarget(url)
+  if (!path.startsWith('/') && method !== 'OPTIONS') return null
+  return { httpVersion: '1.1', method, path, query, host: authority ?? hosts[0]?.[1] ?? '', fields }
+}
