@@ -4,8 +4,8 @@
 import { getHeapStatistics } from 'node:v8'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { Effects, TorrentEvent } from '../torrent/state/events.ts'
-import { step } from '../torrent/step.ts'
 import { newTorrent } from '../torrent/state/torrent.ts'
+import { step } from '../torrent/step.ts'
 import { contentsOf } from './world.ts'
 
 const PIECE_LENGTH_BYTES = 1024 * 1024
@@ -73,7 +73,16 @@ export function costOfBlock(peers: number, pieces: number): Cost {
 
 /** Effects that the benchmark ignores. */
 const IGNORED_EFFECTS = [
-  ...(['choke', 'unchoke', 'interested', 'notInterested', 'greet', 'have', 'cancel', 'serve'] as const),
+  ...([
+    'choke',
+    'unchoke',
+    'interested',
+    'notInterested',
+    'sendBitfield',
+    'have',
+    'cancel',
+    'serve',
+  ] as const),
   ...(['withdraw', 'reject', 'discard', 'suggest', 'allowedFast', 'pex', 'connect'] as const),
   ...(['disconnect', 'complete'] as const),
 ]

@@ -41,7 +41,7 @@ test('pauses a download when the disk is full and resumes it automatically', asy
   const { bavail, bsize } = statfsSync(paths.folder)
   writeFileSync(ballast, Buffer.alloc((bavail - 20) * bsize))
   const rest = fetch(opened, range(3, ALL))
-  const [reason] = await opened.events.next('failed')
+  const [reason] = await opened.events.next('onDiskError')
   assert.equal(reason, 'the disk is full; the download resumes automatically when space is available')
   rmSync(ballast)
   await opened.events.next('onDiskReady')
@@ -64,7 +64,7 @@ test('preallocation waits until the whole file fits, and then keeps the space re
   t.after(() => end(opened))
   const first = fetch(opened, [3])
   assert.match(
-    String(await Promise.race([opened.events.next('failed'), first])),
+    String(await Promise.race([opened.events.next('onDiskError'), first])),
     /when space is available|free some space to continue/,
   )
   assert.equal(statSync(file).blocks, 0)
@@ -85,7 +85,7 @@ test('skipping a file that cannot be preallocated unblocks the download', async 
   const opened = await begin(paths, {}, new Disk({ preallocate: preallocator() }))
   t.after(() => end(opened))
   const first = fetch(opened, [3])
-  assert.match(String(await opened.events.next('failed')), /needs 655360 bytes more/)
+  assert.match(String(await opened.events.next('onDiskError')), /needs 655360 bytes more/)
   await opened.store.skip(new Set([0]))
   await first
 })

@@ -124,7 +124,7 @@ test('a file that is replaced during the download is not written, and the downlo
   writeFileSync(`${path}.other`, other)
   renameSync(`${path}.other`, path)
   const blocked = fetch(first, [9]).catch(() => {})
-  assert.deepEqual(await Promise.race([first.events.next('changed'), blocked]), [path])
+  assert.deepEqual(await Promise.race([first.events.next('onFileChanged'), blocked]), [path])
   await end(first)
   const second = await begin(paths)
   assert.deepEqual(verifiedPieces(second), [0])

@@ -4,16 +4,16 @@
 
 import { LEAF_BYTES } from '../../wire/bittorrent/merkle.ts'
 import { hasBit, setBit } from '../torrent/state/bitfield.ts'
-import { PieceBuffers } from './io/piece-buffers.ts'
+import { pause } from './fs/sleep.ts'
+import { FileChangedError } from './guard/errors.ts'
+import type { Part } from './hashing/job.ts'
 import type { PieceVerifier } from './io/digest.ts'
 import type { Disk, MemoryConsumer } from './io/disk.ts'
 import type { Folder } from './io/file-set.ts'
-import type { Part } from './hashing/job.ts'
-import { FileChangedError } from './guard/errors.ts'
-import { pause } from './fs/sleep.ts'
 import { ReadBackCheck } from './io/final-check.ts'
-import type { Resume } from './io/resume.ts'
+import { PieceBuffers } from './io/piece-buffers.ts'
 import { ReadCache } from './io/read-cache.ts'
+import type { Resume } from './io/resume.ts'
 
 /** Retry interval after a disk error. */
 const RETRY_MS = 1000
@@ -22,7 +22,9 @@ const SAVE_MS = 30_000
 /** Shorter save delay once the download or a read-back check completes. */
 const SAVE_COMPLETE_MS = 500
 
-/** Events that the store sends to its torrent. Most of them mirror events in `agent/torrent/state/events.ts`. */
+/**
+ * Events that the store sends to its torrent. Most of them mirror events in `agent/torrent/state/events.ts`.
+ */
 export type StoreEvents = {
   /**
    * The result of `verify`. If `ok`, the piece has been written. `sums` holds a 20-byte hash per block, if
@@ -123,10 +125,11 @@ export class Store implements MemoryConsumer {
       has: (piece: number) => this.has(piece),
       wasHashed: (piece: number) => hasBit(this.hashed, piece),
       all: disk.recheckAll,
-      onHashFailure: (piece: number) => this.markLost(piece, 'the data read back differs from the data written'),
+      onHashFailure: (piece: number) =>
+        this.markLost(piece, 'the data read back differs from the data written'),
       onFileChanged: events.changed,
       onDone: () => {
-        this.changed(SAVE_COMPLETE_MS)
+        this.scheduleSave(SAVE_COMPLETE_MS)
         events.onReadBackDone()
       },
     }
@@ -218,9 +221,13 @@ export class Store implements MemoryConsumer {
    * partly applied.
    */
   async skip(files: ReadonlySet<number>): Promise<void> {
-    const restored = await this.files.skip(files, (piece) => this.has(piece) || this.pieceBuffers.isInProgress(piece))
+    const restored = await this.files.skip(
+      files,
+      (piece) => this.has(piece) || this.pieceBuffers.isInProgress(piece),
+    )
     await this.save()
-    if (this.files.skipped.size === 0) await this.files.withWritesPaused(() => this.files.guard.deletePartsFile())
+    if (this.files.skipped.size === 0)
+      await this.files.withWritesPaused(() => this.files.guard.deletePartsFile())
     this.readBackCheck.onFilesUnskipped(restored)
   }
 
@@ -275,7 +282,7 @@ export class Store implements MemoryConsumer {
     this.have[piece >> 3]! ^= 0x80 >> (piece & 7)
     this.missing += present ? -1 : 1
     if (!this.closing.signal.aborted) this.disk.register(this, this.missing > 0)
-    this.changed(this.missing === 0 ? SAVE_COMPLETE_MS : SAVE_MS)
+    this.scheduleSave(this.missing === 0 ? SAVE_COMPLETE_MS : SAVE_MS)
   }
 
   private markLost(piece: number, reason: string): void {
@@ -317,14 +324,15 @@ export class Store implements MemoryConsumer {
         if (error instanceof FileChangedError && !this.closing.signal.aborted) this.events.changed(error.path)
         if (!waiting && this.retrying++ === 0) this.events.failed(describe(error))
         waiting = true
-        if (!(await pause(RETRY_MS, this.closing.signal))) throw new Closed('the torrent was closed during a disk error')
+        if (!(await pause(RETRY_MS, this.closing.signal)))
+          throw new Closed('the torrent was closed during a disk error')
       }
     } finally {
       if (waiting && --this.retrying === 0 && !this.closing.signal.aborted) this.events.onDiskReady()
     }
   }
 
-  private changed(withinMs: number): void {
+  private scheduleSave(withinMs: number): void {
     if (this.resumeWriter === null || this.closing.signal.aborted) return
     const atMs = performance.now() + withinMs
     if (this.saveAt !== null && this.saveAt.atMs <= atMs) return
@@ -333,7 +341,7 @@ export class Store implements MemoryConsumer {
       this.saveAt = null
       // Writes already report disk errors. The previous resume data is outdated but still valid, so just
       // retry later.
-      this.save().catch(() => this.changed(SAVE_MS))
+      this.save().catch(() => this.scheduleSave(SAVE_MS))
     }, withinMs)
     this.saveAt = { atMs, timer: timer.unref() }
   }
@@ -343,7 +351,9 @@ export class Store implements MemoryConsumer {
     if (this.resumeWriter === null) return
     const { files, pieceBuffers: arrivals } = this
     const { guard } = files
-    const partial = await arrivals.flushPartialPieces(this.retrying === 0).catch(() => arrivals.flushPartialPieces(false))
+    const partial = await arrivals
+      .flushPartialPieces(this.retrying === 0)
+      .catch(() => arrivals.flushPartialPieces(false))
     await guard.settle()
     // A file that is written from here on no longer matches its saved mark, so the next start hashes it.
     // The same goes for all files if a co-writer may have added pieces that this torrent lacks.
@@ -360,7 +370,7 @@ export class Store implements MemoryConsumer {
       for (const file of written) files.dirty.add(file)
       throw error
     }
-    if (files.dirty.size > 0) this.changed(SAVE_MS)
+    if (files.dirty.size > 0) this.scheduleSave(SAVE_MS)
     await guard.ledger.sync()
     await this.resumeWriter.write({
       have,

@@ -72,8 +72,8 @@ for (const version of ['v2', 'hybrid'] as const)
       const complete = Promise.withResolvers<void>()
       const { infoHashV1, infoHashV2, pieceLayers } = metainfo
       const peer = [{ address: '127.0.0.1', port: port! }]
-      const on = { complete: complete.resolve }
-      const options = { infoHashes: swarmHashes(metainfo), folder: fixture.target, on }
+      const events = { onComplete: complete.resolve }
+      const options = { infoHashes: swarmHashes(metainfo), folder: fixture.target, events }
       if (by === 'file') {
         const run = await fixture.peers.open({ ...options, contents: metainfo, pieceLayers })
         run.addCandidates('manual', peer)
@@ -81,7 +81,10 @@ for (const version of ['v2', 'hybrid'] as const)
         const onInvalid = (reason: string): void => complete.reject(new Error(reason))
         const magnet = fixture.peers.openMagnet({
           ...{ infoHashV1, infoHashV2 },
-          events: { onInvalid, onMetadata: (contents) => void fixture.peers.open({ ...options, contents, magnet }) },
+          events: {
+            onInvalid,
+            onMetadata: (contents) => void fixture.peers.open({ ...options, contents, magnet }),
+          },
         })
         magnet.addCandidates('manual', peer)
       }

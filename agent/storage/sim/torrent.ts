@@ -83,7 +83,16 @@ export function recordStoreEvents(): RecordedEvents {
     if (one !== undefined) return Promise.resolve(one)
     return new Promise((resolve) => waiting.set(kind, [...(waiting.get(kind) ?? []), resolve]))
   }
-  const kinds: (keyof StoreEvents)[] = ['onVerified', 'onLoaded', 'onPieceLost', 'onDiskError', 'onDiskReady', 'onFileChanged', 'onReadBackDone', 'setMaxPartialPieces']
+  const kinds: (keyof StoreEvents)[] = [
+    'onVerified',
+    'onLoaded',
+    'onPieceLost',
+    'onDiskError',
+    'onDiskReady',
+    'onFileChanged',
+    'onReadBackDone',
+    'setMaxPartialPieces',
+  ]
   return { ...Object.fromEntries(kinds.map((k) => [k, listenerFor(k)])), next } as unknown as RecordedEvents
 }
 
@@ -120,7 +129,7 @@ export async function read(
       return copy
     }
     store.load(piece, begin, length)
-    await events.next('loaded')
+    await events.next('onLoaded')
   }
 }
 
