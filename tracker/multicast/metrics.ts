@@ -15,7 +15,7 @@ export type MulticastStats = {
   readonly neighbors: number
 }
 
-/** Creates the registry. `figures` is called on each scrape. */
+/** Creates the registry. `stats` is called on each scrape. */
 export function multicastMetrics(stats: () => MulticastStats): Registry {
   const registry = new Registry()
   const registers = [registry]

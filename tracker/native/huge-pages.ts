@@ -53,7 +53,9 @@ class HugePages {
   }
 }
 
-/** Periodically collapses the ranges that `filled` returns, until the returned function is called. */
+/**
+ * Periodically collapses the ranges that `getFilledRanges` returns, until the returned function is called.
+ */
 export function keepInHugePages(
   getFilledRanges: () => readonly ArrayBufferView[],
   intervalMs = CHECK_INTERVAL_MS,
@@ -61,6 +63,9 @@ export function keepInHugePages(
   const pageBytes = hugePageBytes()
   if (pageBytes === 0) return () => {}
   const pages = new HugePages(pageBytes)
-  const timer = setTimeout(() => pages.collapse(getFilledRanges()).then(() => timer.refresh()), intervalMs).unref()
+  const timer = setTimeout(
+    () => pages.collapse(getFilledRanges()).then(() => timer.refresh()),
+    intervalMs,
+  ).unref()
   return () => clearTimeout(timer)
 }

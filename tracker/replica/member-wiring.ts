@@ -5,19 +5,19 @@ import type { ConfState, Entry, Status } from '@skep/raft'
 import { BatchForwarder } from './batches/forward.ts'
 import { LeaderBatcher } from './batches/leader.ts'
 import { Linger } from './batches/linger.ts'
+import { foreignBatchMessage } from './directory/incarnations.ts'
+import { DiskStall } from './disk-stall.ts'
 import type { EventLog } from './events.ts'
 import { Candidacy } from './leadership/candidacy.ts'
+import { DiskHealth } from './leadership/disk-health.ts'
 import type { JointExit } from './leadership/joint-exit.ts'
 import { leaseMs } from './leadership/lease.ts'
 import { Leases } from './leadership/leases.ts'
-import { DiskHealth } from './leadership/ready-votes.ts'
 import type { MemberOptions } from './member-options.ts'
-import { foreignBatchMessage } from './directory/incarnations.ts'
-import { LeadershipTransfers } from './planned-transfers.ts'
 import { OutgoingMessages } from './outgoing.ts'
 import type { Peers } from './peers.ts'
+import { LeadershipTransfers } from './planned-transfers.ts'
 import { Replica } from './ready-loop/replica.ts'
-import { DiskStall } from './stall.ts'
 import { NOTICE_REJECTED } from './transport/frames/frame-body.ts'
 
 /** Ticks per keepalive interval. The election timeout is `missed` times this. */
@@ -95,7 +95,8 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
     transport.sendBatch(group, to, incarnation, number, section)
   const forward = new BatchForwarder({
     ...{ id, incarnation, feed, linger, send: sendBatch, resendAfterMs: keepaliveMs },
-    onForeignBatch: (batchIncarnation, number) => hooks.rejectIncarnation(foreignBatchMessage(batchIncarnation, number)),
+    onForeignBatch: (batchIncarnation, number) =>
+      hooks.rejectIncarnation(foreignBatchMessage(batchIncarnation, number)),
   })
   const leading: LeaderBatcher<T> = new LeaderBatcher({
     ...{ id, incarnation, feed, linger, forward },
@@ -128,12 +129,33 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
     },
   })
   const stall = new DiskStall({
-    ...{ id, group, transport, feed, events, forward, leading, diskHealth, intervalMs: HEARTBEAT_TICKS * tickMs },
+    ...{
+      id,
+      group,
+      transport,
+      feed,
+      events,
+      forward,
+      leading,
+      diskHealth,
+      intervalMs: HEARTBEAT_TICKS * tickMs,
+    },
     others: hooks.others,
     successor: () => leadershipTransfers.successor(hooks.now()),
     releaseLease,
   })
-  return { linger, leases, diskHealth, outgoing, forward, leading, replica, candidacy, leadershipTransfers, stall }
+  return {
+    linger,
+    leases,
+    diskHealth,
+    outgoing,
+    forward,
+    leading,
+    replica,
+    candidacy,
+    leadershipTransfers,
+    stall,
+  }
 }
 
 const sourceOf = <T>(

@@ -9,21 +9,21 @@ import type { BatchForwarder } from './batches/forward.ts'
 import type { LeaderBatcher } from './batches/leader.ts'
 import type { Linger } from './batches/linger.ts'
 import type { Outcome } from './batches/proposals.ts'
+import { idsOf } from './directory/directory.ts'
+import { checkHeartbeatCommit, IncarnationRejected } from './directory/incarnations.ts'
+import type { DiskStall } from './disk-stall.ts'
 import { EventLog } from './events.ts'
 import type { Candidacy } from './leadership/candidacy.ts'
+import type { DiskHealth } from './leadership/disk-health.ts'
 import { JointExit } from './leadership/joint-exit.ts'
 import type { Leases } from './leadership/leases.ts'
-import type { DiskHealth } from './leadership/ready-votes.ts'
 import type { SnapshotRecord } from './log/log.ts'
 import type { MemberOptions } from './member-options.ts'
 import { votersOf, wireMember } from './member-wiring.ts'
-import { idsOf } from './directory/directory.ts'
-import { checkHeartbeatCommit, IncarnationRejected } from './directory/incarnations.ts'
-import type { LeadershipTransfers } from './planned-transfers.ts'
 import { EMPTY_APPEND_BYTES, type OutgoingMessages } from './outgoing.ts'
 import { Peers } from './peers.ts'
+import type { LeadershipTransfers } from './planned-transfers.ts'
 import type { Replica } from './ready-loop/replica.ts'
-import type { DiskStall } from './stall.ts'
 import { raftType } from './transport/frames/echo.ts'
 import { BATCH, type Frame, NOTICE, RAFT, type Stamp } from './transport/frames/frame.ts'
 import { decodeBatch, decodeNotice, NOTICE_REJECTED } from './transport/frames/frame-body.ts'
@@ -68,7 +68,10 @@ export class Member<T> {
       ...{ now: () => this.nowMs, status: () => this.status },
       joint: () => this.joint,
       others: () => this.others,
-      ...{ releaseLease: () => this.releaseLease(), rejectIncarnation: (reason) => this.rejectIncarnation(reason) },
+      ...{
+        releaseLease: () => this.releaseLease(),
+        rejectIncarnation: (reason) => this.rejectIncarnation(reason),
+      },
       onLeadershipChange: (leads, ms) => this.onLeadershipChange(leads, ms),
       configured: (confState, entry) => this.configured(confState, entry),
     })
@@ -178,7 +181,12 @@ export class Member<T> {
   /** Returns the time at which `turn` next has work, unless input arrives first. */
   nextDueMs(nowMs: number): number {
     const campaignMs = this.status.role === 'leader' ? Number.POSITIVE_INFINITY : this.campaignAt()
-    return Math.min(this.replica.nextDueMs(nowMs), this.outgoing.dueMs, this.forward.nextDueMs(nowMs), campaignMs)
+    return Math.min(
+      this.replica.nextDueMs(nowMs),
+      this.outgoing.dueMs,
+      this.forward.nextDueMs(nowMs),
+      campaignMs,
+    )
   }
 
   /**
@@ -200,7 +208,12 @@ export class Member<T> {
     // If a snapshot was withheld while the member's version was too old, make Raft offer it again.
     if (this.peers.admit(from)) this.reportSnapshot(from, false)
     if (this.diskHealth.record(from, frame.diskFailing, nowMs))
-      this.events.add(nowMs, frame.diskFailing ? 'peer disk failed' : 'peer disk recovered', this.status.term, from)
+      this.events.add(
+        nowMs,
+        frame.diskFailing ? 'peer disk failed' : 'peer disk recovered',
+        this.status.term,
+        from,
+      )
     if (frame.kind === RAFT && !this.step(frame)) return
     this.refreshStatus()
     if (frame.kind === BATCH) {

@@ -4,8 +4,8 @@
 
 import type { Status } from '@skep/raft'
 import type { EventLog } from './events.ts'
+import type { DiskHealth } from './leadership/disk-health.ts'
 import { LeadershipTransfer, successor } from './leadership/transfer.ts'
-import type { DiskHealth } from './leadership/ready-votes.ts'
 import type { OutgoingMessages } from './outgoing.ts'
 import type { Replica } from './ready-loop/replica.ts'
 
@@ -80,7 +80,8 @@ export class LeadershipTransfers {
     const target = to === 0 ? this.successor(nowMs) : to
     if (target === 0) return Promise.resolve('no other voter is reachable and up to date')
     if (target === id) return Promise.resolve('')
-    if (!diskHealth.isReady(target, nowMs)) return Promise.resolve(`member ${target} cannot write to its disk`)
+    if (!diskHealth.isReady(target, nowMs))
+      return Promise.resolve(`member ${target} cannot write to its disk`)
     return this.begin(target, nowMs)
   }
 

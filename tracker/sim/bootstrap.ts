@@ -39,11 +39,11 @@ export const drawBootstrapRecord = (random: Random, expires: boolean): Bootstrap
 
 /** Returns the bootstrap record for a cluster at version `level`. */
 export const bootstrapRecordAt = (
-  { hashKey, ...birth }: BootstrapRecord,
+  { hashKey, ...record }: BootstrapRecord,
   clusterId: string,
   clusterVersion: number,
 ): BootstrapRecord => ({
-  ...birth,
+  ...record,
   clusterId,
   level: clusterVersion,
   ...(clusterVersion < 2 ? {} : { hashKey: hashKey! }),
@@ -64,9 +64,11 @@ export const simulatedBootstrap = (
     join: environment.join,
     learner: false,
     query,
-    randomWord: () => (environment.canary === 'repeats-ids' && environment.join !== null ? 7 : environment.random.word() | 0),
+    randomWord: () =>
+      environment.canary === 'repeats-ids' && environment.join !== null ? 7 : environment.random.word() | 0,
     maxClusterVersion: environment.maxClusterVersion,
-    createBootstrapRecord: (clusterId, clusterVersion) => environment.createBootstrapRecord(clusterId, clusterVersion),
+    createBootstrapRecord: (clusterId, clusterVersion) =>
+      environment.createBootstrapRecord(clusterId, clusterVersion),
     checkCompatibility: () => null,
     pause,
     onStatus: () => {},

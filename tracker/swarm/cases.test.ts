@@ -1,26 +1,19 @@
 // Data-driven tests of the swarm table. Each file in testdata/ uses one store. Peers are printed sorted, so
 // the output is deterministic. Commands:
 //
-//   store interval=S peers=N torrents=N blocks=N [level=N] [details=on] [allow-private-ips=auto|on|off]
-//       Bootstraps a cluster. `interval` is the maximum interval and `level` the cluster version.
-//   apply t=S [member=N] [life=N]
-//       Applies the input lines as a batch of a member (default 7) in an incarnation (default 1):
-//         join | leave SWARM ADDRESS [left=N] [completed] [id=N] [peer-id=N]
-//         touch SWARM ADDRESS      refreshes the peer
-//         away                     the member has no WebSocket peers any more
-//       `id` is the tag (hash of peer_id and key), and `peer-id` adds peer details.
-//       The ADDRESS of a WebSocket peer is @NAME.
-//   publish SWARM name=TEXT [size=N] [files=N] [private] [token]
-//   published SWARM...
-//       Prints the stored publications.
-//   announce SWARM ADDRESS [left=N] [want=N] [started] [completed] [stopped] [id=N] [peer-id=N]
-//       Prints the announce's classification and response, without applying it.
-//   scrape SWARM...
-//   passkeys off|optional|required; passkey NAME [peers=N]; revoke NAME
-//       Manage passkeys. The lines above use one with passkey=NAME [down=N] [up=N] [started].
-//   counted
-//       Prints the accounting totals of each passkey.
-//   allow | deny replace|add|remove|off SWARM...
+// store interval=S peers=N torrents=N blocks=N [cluster-version=N] [details=on]
+// [allow-private-ips=auto|on|off] Bootstraps a cluster. `interval` is the maximum interval in seconds. apply
+// t=S [member=N] [incarnation=N] Applies the input lines as a batch of a member (default 7) in an incarnation
+// (default 1): join | leave SWARM ADDRESS [left=N] [completed] [id=N] [peer-id=N]
+//         refresh SWARM ADDRESS    refreshes the peer
+//         close-sockets            drops all WebSocket peers of the member
+// `id` is the tag (hash of peer_id and key), and `peer-id` adds peer details. The ADDRESS of a WebSocket peer
+// is @NAME. publish SWARM name=TEXT [size=N] [files=N] [private] [token] published SWARM... Prints the stored
+// publications. announce SWARM ADDRESS [left=N] [want=N] [started] [completed] [stopped] [id=N] [peer-id=N]
+// Prints the announce's classification and response, without applying it. scrape SWARM... passkeys
+// off|optional|required; passkey NAME [peers=N]; revoke NAME Manage passkeys. The lines above use one with
+// passkey=NAME [down=N] [up=N] [started]. totals Prints the accounting totals of each passkey. allow | deny
+// replace|add|remove|off SWARM...
 
 import { test } from 'node:test'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
@@ -132,7 +125,7 @@ class World {
       case 'revoke':
         this.apply.apply(revokeEntry({ kind: 'passkey', name: c.words[0]! }))
         return ''
-      case 'counted':
+      case 'totals':
         return credentialsOf(this.store, 'passkey').map(formatTotals).join('\n')
       case 'scrape':
         return c.words.map((swarm) => `${swarm} ${this.counts(swarm)}`).join('\n')
@@ -171,7 +164,7 @@ class World {
       intervalMaxSeconds: interval,
       allowPrivate,
     }
-    const level = integerOption(c, 'level', 1)
+    const level = integerOption(c, 'cluster-version', 1)
     this.apply.apply(
       bootstrapEntry({ clusterId: '0'.repeat(32), hashSeed: 1, idKey: [1, 2], limits, settings, level }),
     )
@@ -238,19 +231,19 @@ class World {
   private change(c: Case): string {
     const before = this.store.counters()
     const until = integerOption(c, 't', this.timeMs / 1000) * 1000
-    this.self = { id: integerOption(c, 'member', 7), incarnation: integerOption(c, 'life', 1) }
+    this.self = { id: integerOption(c, 'member', 7), incarnation: integerOption(c, 'incarnation', 1) }
     while (this.timeMs + 2000 < until) this.entry((this.timeMs += 2000), [], [])
     this.timeMs = until
     const changes: Int32Array[] = []
     const refreshes: number[] = []
     const swarms = new Set<string>()
     for (const text of c.input.split('\n').filter((l) => l !== '')) {
-      if (text === 'away') changes.push(new Int32Array(WORDS).fill(CLOSE_ALL_SOCKETS, 0, 1))
-      if (text === 'away') continue
+      if (text === 'close-sockets') changes.push(new Int32Array(WORDS).fill(CLOSE_ALL_SOCKETS, 0, 1))
+      if (text === 'close-sockets') continue
       const [kind, swarm, address, ...rest] = text.split(' ') as [string, string, string]
       swarms.add(swarm)
       const words = this.withPasskey(record(kind === 'leave' ? LEAVE : PUT, { swarm, address, rest }), rest)
-      if (kind !== 'touch') changes.push(words)
+      if (kind !== 'refresh') changes.push(words)
       else if (this.announcer.announce(words, 0, 0, 1, new Uint16Array(900), 0) === 1)
         refreshes.push(this.announcer.refreshWord)
     }
@@ -294,7 +287,7 @@ class World {
    * offers with the members they are connected to.
    */
   private announceBrowser(c: Case, words: Int32Array): string {
-    const self = { id: integerOption(c, 'member', 7), incarnation: integerOption(c, 'life', 1) }
+    const self = { id: integerOption(c, 'member', 7), incarnation: integerOption(c, 'incarnation', 1) }
     const a = new WebAnnouncer(this.store, 1, self)
     const what = a.announceWeb(words, integerOption(c, 'want', 10))
     if (what >= 2) return DECISION_NAMES[what]!
@@ -342,7 +335,7 @@ for (const name of [
   'expiry',
   'capacity',
   'access',
-  'twins',
+  'dual-stack',
   'keys',
   'moves',
   'publications',

@@ -122,8 +122,8 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
 }
 
 /**
- * Watches the directory that contains `path` and the directory of its symlink target. Call `follow` with the
- * target directory, which changes when a symlink is swapped.
+ * Watches the directory that contains `path` and the directory of its symlink target. Call `watchTarget` with
+ * the target directory, which changes when a symlink is swapped.
  */
 function watchFolders(
   path: string,

@@ -18,12 +18,12 @@ const MAX_ADDRESSES = 256
 /** How long an address is reported in warnings after its last invalid token. */
 const WARN_MS = 60_000
 
-/** Bucket state. `room` is the number of attempts left, and is negative beyond the limit. */
+/** Bucket state. `remaining` is the number of attempts left, and is negative beyond the limit. */
 type Bucket = { remaining: number; count: number; atMs: number }
 
 /**
- * `seconds` is the Retry-After time, or 0 if the attempt is within the limit. `holdMs` is the delay for this
- * response.
+ * `retryAfterSeconds` is the Retry-After time, or 0 if the attempt is within the limit. `delayMs` is the
+ * delay for this response.
  */
 export type Penalty = { readonly retryAfterSeconds: number; readonly delayMs: number }
 
@@ -32,7 +32,7 @@ export class InvalidTokenLimiter {
   private readonly serviceName: string
   private readonly buckets = new Map<string, Bucket>()
 
-  /** `what` names the protected service in warnings. */
+  /** `serviceName` names the protected service in warnings. */
   constructor(now: () => number, serviceName = 'the control API') {
     this.now = now
     this.serviceName = serviceName
@@ -50,7 +50,10 @@ export class InvalidTokenLimiter {
     for (const first of this.buckets.keys()) if (this.buckets.size > MAX_ADDRESSES) this.buckets.delete(first)
     if (remaining >= 0) return { retryAfterSeconds: 0, delayMs: 0 }
     const waitMs = -remaining * REFILL_MS
-    return { retryAfterSeconds: Math.ceil(waitMs / 1000), delayMs: Math.min(waitMs * DELAY_FRACTION, MAX_DELAY_MS) }
+    return {
+      retryAfterSeconds: Math.ceil(waitMs / 1000),
+      delayMs: Math.min(waitMs * DELAY_FRACTION, MAX_DELAY_MS),
+    }
   }
 
   /** Returns a warning for each address that is currently over the limit. */

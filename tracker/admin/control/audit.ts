@@ -12,7 +12,9 @@ import {
 } from '@connectrpc/connect'
 import { type Caller, permissionErrorOf, ruleOf } from '../auth/roles.ts'
 
-/** An audit record: a requested change and its outcome. */
+/**
+ * An audit record: a requested change and its outcome. The keys are also the fields of the audit log line.
+ */
 export type AuditRecord = {
   /** Name of the caller's token. */
   readonly who: string

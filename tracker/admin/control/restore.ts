@@ -1,15 +1,15 @@
-// Restores a backup into a running cluster, driven by the leader. The chunks (`sheet` in the API) are
+// Restores a backup into a running cluster, driven by the leader. The chunks are
 // committed to the log one by one, and a final entry activates them (swarm/replace.ts). Both kinds of entry
 // are idempotent, so they can be proposed again. A non-empty table is replaced only if the caller names the
 // cluster ID. Malformed chunks and concurrent restores are rejected.
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
-import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { replaceEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
-import { C_RESTORED } from '../../swarm/table/layout.ts'
+import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { RESTORE_MIN_VERSION } from '../../swarm/snapshot/replace.ts'
 import { RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'
+import { C_RESTORED } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ChangeResult, Propose } from './changes.ts'
@@ -31,7 +31,11 @@ export type Restore = (requests: AsyncIterable<RestoreRequest>) => Promise<Chang
 export function createRestore(store: Store, propose: Propose, leaderHint: () => Promise<string>): Restore {
   let busy = false
   return async (requests) => {
-    if (busy) return { kind: 'refused', reason: 'another restore is in progress on this replica; wait for it to finish' }
+    if (busy)
+      return {
+        kind: 'refused',
+        reason: 'another restore is in progress on this replica; wait for it to finish',
+      }
     busy = true
     try {
       return await new RestoreOperation(store, propose, leaderHint).run(requests)
@@ -73,7 +77,8 @@ class RestoreOperation {
         }
       }
       const words = new Int32Array(Uint8Array.from(chunk.subarray(0, chunk.length & ~3)).buffer)
-      const problem = chunk.length % 4 === 0 ? this.validator.validate(words) : 'its length is not a multiple of 4 bytes'
+      const problem =
+        chunk.length % 4 === 0 ? this.validator.validate(words) : 'its length is not a multiple of 4 bytes'
       if (problem !== null)
         return { kind: 'invalid', reason: `chunk ${number}: ${problem}; nothing was replaced` }
       const outcome = await this.proposeWithRetry(restoreChunkEntry(this.id, number, words), () => false)
@@ -103,7 +108,8 @@ class RestoreOperation {
     if (replace === '' && store.torrentCount > 0)
       return {
         kind: 'conflict',
-        reason: 'the restore would replace existing torrents; confirm it with the cluster ID from skep ctl status',
+        reason:
+          'the restore would replace existing torrents; confirm it with the cluster ID from skep ctl status',
       }
     return null
   }

@@ -5,11 +5,11 @@ import { Action, type TopResponseSchema } from '@skep/wire/proto/gen/skep/cluste
 import type { NamedPeer, NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import { DENIED, networkOf, RATE_LIMITED, type Talker, talkersOf } from '../../ratelimit/top-talkers.ts'
 
-export type Top = ReturnType<typeof talkersOf> & { readonly findByName: NamedPeer[] }
+export type Top = ReturnType<typeof talkersOf> & { readonly named: NamedPeer[] }
 
 export const topOf = (talkers: readonly SharedArrayBuffer[], named: NamedPeers, nowMs: number): Top => ({
   ...talkersOf(talkers, nowMs),
-  findByName: named.list(nowMs),
+  named: named.list(nowMs),
 })
 
 const ACTIONS: Readonly<Record<number, Action>> = {
@@ -17,7 +17,7 @@ const ACTIONS: Readonly<Record<number, Action>> = {
   [DENIED]: Action.DENIED,
 }
 
-export function topMessage({ networks, torrents, findByName }: Top): MessageInitShape<typeof TopResponseSchema> {
+export function topMessage({ networks, torrents, named }: Top): MessageInitShape<typeof TopResponseSchema> {
   const entryOf = (talker: Talker, name: string) => ({
     name,
     perSecond: talker.perSecond,
@@ -25,7 +25,7 @@ export function topMessage({ networks, torrents, findByName }: Top): MessageInit
     action: ACTIONS[talker.action] ?? Action.SERVED,
   })
   return {
-    named: findByName,
+    named: named,
     networks: networks.map((talker) => entryOf(talker, networkOf(talker))),
     torrents: torrents.map((talker) => entryOf(talker, Buffer.from(talker.bytes).toString('hex'))),
   }

@@ -55,7 +55,7 @@ export async function startFixture(
     bytes: Uint8Array.of(192, 0, 2, 0),
     perSecond: 80,
     share: 0.5,
-    fate: RATE_LIMITED,
+    action: RATE_LIMITED,
   }
   const top = () => ({ networks: [talker], torrents: [], named: [] })
   const member = {

@@ -46,7 +46,7 @@ const OWN_ENTRY =
 
 /**
  * Creates the data directory, restricts it and its contents to the owner, and tests that it is writable.
- * Returns the number of files and directories whose permissions were tightened. Throws FolderError.
+ * Returns the number of files and directories whose permissions were tightened. Throws DataDirError.
  */
 export function prepareDataDir(path: string): number {
   let at = path
@@ -124,7 +124,7 @@ const READ_ONLY = /EROFS|Read-only file system/i
 const FORBIDDEN = /EACCES|EPERM|Permission denied|Operation not permitted/i
 
 /**
- * Converts an error that occurred at `at`, inside the data directory `path`, into a FolderError with advice.
+ * Converts an error that occurred at `at`, inside the data directory `path`, into a DataDirError with advice.
  */
 export function folderError(path: string, at: string, error: unknown): DataDirError {
   let text = ''
@@ -136,7 +136,10 @@ export function folderError(path: string, at: string, error: unknown): DataDirEr
       TEMPORARY,
     )
   if (OUT_OF_RESOURCES.test(text))
-    return new DataDirError(`${subject}: the system is out of file descriptors or memory: ${text.trim()}`, TEMPORARY)
+    return new DataDirError(
+      `${subject}: the system is out of file descriptors or memory: ${text.trim()}`,
+      TEMPORARY,
+    )
   if (READ_ONLY.test(text))
     return new DataDirError(
       `${subject} is on a read-only file system. Check the kernel log for disk errors and remount it read-write, or choose another directory with --data-dir`,

@@ -48,7 +48,7 @@ export type NetworkKey = KeyFile & { readonly created: boolean }
 /**
  * Reads the network key. If no file is configured and the default file is missing, generates a key (mode
  * 0600) in the data directory, which must exist. A configured file is never created, so that a typo in its
- * path cannot split the cluster. Rejects with a NetworkKeyError or FolderError.
+ * path cannot split the cluster. Rejects with a NetworkKeyError or DataDirError.
  */
 export async function openNetworkKey(
   dataDir: string,
@@ -107,7 +107,7 @@ const MAX_KEY_FILE_BYTES = 64 * 1024
  * not read, because a partial file would revoke keys in use and end the sessions that they authenticated.
  */
 export class WatchedKeys extends WatchedFile<readonly string[]> {
-  /** Starts from the keys read at startup. `everyMs` overrides the polling interval. */
+  /** Starts from the keys read at startup. `pollIntervalMs` overrides the polling interval. */
   constructor({ path, keys, stamp }: Pick<KeyFile, 'path' | 'keys' | 'stamp'>, intervalMs?: number) {
     const parse = (text: string): readonly string[] => parseKeys(text, path)
     const [paths, stamps] = [[path], [stamp]]

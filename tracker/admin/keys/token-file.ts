@@ -17,8 +17,8 @@ export const TOKEN_FILE = [
 ] as const
 
 /**
- * A token's source and a function that reads it. `givenToken` returns null if neither a file nor the variable
- * is set.
+ * A token's source and a function that reads it. `tokenSourceOf` returns null if neither a file nor the
+ * variable is set.
  */
 export type TokenSource = {
   readonly source: string

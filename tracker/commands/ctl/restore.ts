@@ -7,18 +7,29 @@ import { existsSync, mkdirSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { FAILURE, IO, TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
-import { Role, type SaveSnapshotResponse, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { counted, size } from '@skep/wire/format.ts'
-import { replicaAddressOf } from '../../config/validation.ts'
+import {
+  Role,
+  type SaveSnapshotResponse,
+  type StatusResponse,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { TrackerConfig } from '../../config/types.ts'
+import { replicaAddressOf } from '../../config/validation.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { memberIdOf } from '../../replica/membership/bootstrap/decide.ts'
 import { notLeaderMessage } from '../../replica/membership/requests.ts'
-import { checkExport, chunksIn, BackupDamaged, type BackupHeader, readFilePieces, restoreBackup } from '../../replica/snapshot/export.ts'
-import { type RestoreDifference, differenceOf } from '../../swarm/snapshot/difference.ts'
-import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
+import {
+  BackupDamaged,
+  type BackupHeader,
+  checkExport,
+  chunksIn,
+  readFilePieces,
+  restoreBackup,
+} from '../../replica/snapshot/backup-file.ts'
 import { newRestoredIdentity, rehashTable, tableOf } from '../../swarm/machine/backup-conversion.ts'
+import { differenceOf, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
+import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { CtlContext } from './common/subcommand.ts'
 
@@ -107,7 +118,10 @@ async function replace(
   const { torrents, peers } = await client.restoreSwarms(requestsOf(next, id === undefined ? '' : String(id)))
   const now = { torrents: Number(torrents), peers: Number(peers) }
   if (json) print(JSON.stringify({ file, clusterId: raft.clusterId, replaced: true, ...difference, ...now }))
-  else print(`restore complete: the cluster now has ${counted(torrents, 'torrent')} and ${counted(peers, 'peer')}`)
+  else
+    print(
+      `restore complete: the cluster now has ${counted(torrents, 'torrent')} and ${counted(peers, 'peer')}`,
+    )
   return
 }
 
@@ -171,7 +185,15 @@ async function writeNewCluster(
     const memberId = memberIdOf(args[11]!, args[12]!)
     const address = replicaAddressOf(config) ?? ''
     const chunks = () => readFilePieces(file)
-    await restoreBackup({ ...identity, log, name, address, memberId, pieces: chunks, clusterVersion: MAX_CLUSTER_VERSION })
+    await restoreBackup({
+      ...identity,
+      log,
+      name,
+      address,
+      memberId,
+      pieces: chunks,
+      clusterVersion: MAX_CLUSTER_VERSION,
+    })
     return { clusterId: identity.clusterId, memberId, name }
   } finally {
     await log.close()

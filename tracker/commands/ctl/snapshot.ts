@@ -8,18 +8,18 @@ import { IO } from '@skep/cli/exit-codes.ts'
 import { suggestion } from '@skep/cli/suggest.ts'
 import { counted, size } from '@skep/wire/format.ts'
 import {
-  checkExport,
   type BackupHeader,
+  checkExport,
   readFilePieces,
   rewriteBackup,
   writeBackup,
-} from '../../replica/snapshot/export.ts'
+} from '../../replica/snapshot/backup-file.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
-import { PAGE } from '../../swarm/table/layout.ts'
 import { anonymizeSnapshot } from '../../swarm/machine/backup-conversion.ts'
-import { type CtlContext, type CtlSubcommand, CONNECTION_KEYS } from './common/subcommand.ts'
-import { chunksOf, restore, verifyBackup } from './restore.ts'
+import { PAGE } from '../../swarm/table/layout.ts'
 import { toJson } from './common/format.ts'
+import { CONNECTION_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
+import { chunksOf, restore, verifyBackup } from './restore.ts'
 
 export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -50,9 +50,13 @@ const ACTIONS = ['take', 'save', 'check', 'restore']
 /** Dispatches on the action. All actions except `take` need a file. */
 async function snapshot(context: CtlContext, action = 'take', file?: string): Promise<number | undefined> {
   if (!ACTIONS.includes(action))
-    throw new UsageError(`snapshot ${action}: expected take, save, check or restore${suggestion(action, ACTIONS)}`)
+    throw new UsageError(
+      `snapshot ${action}: expected take, save, check or restore${suggestion(action, ACTIONS)}`,
+    )
   if (action === 'take' && file !== undefined)
-    throw new UsageError('snapshot take writes to the data directory and takes no file; for a backup, use snapshot save FILE')
+    throw new UsageError(
+      'snapshot take writes to the data directory and takes no file; for a backup, use snapshot save FILE',
+    )
   if (action === 'take') return await take(context)
   if (file === undefined) throw new UsageError(`snapshot ${action} needs a file`)
   if (action === 'save') return await save(context, file)

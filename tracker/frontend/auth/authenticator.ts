@@ -1,10 +1,9 @@
-// Authenticates requests when passkeys are enabled (the `passkeys` setting). Each thread has one gate, which
-// all its front ends use. Checking a passkey takes one lookup in the replicated table and one comparison: its
-// MAC is cached per thread until any credential changes. Valid and invalid passkeys take the same time to
-// check.
+// Authenticates requests when passkeys are enabled (the `passkeys` setting). Each thread has one
+// authenticator, which all its front ends use. Checking a passkey takes one lookup in the replicated table
+// and one comparison: its MAC is cached per thread until any credential changes. Valid and invalid passkeys
+// take the same time to check.
 
 import { randomFillSync } from 'node:crypto'
-import { HAS_PASSKEY, KIND_MASK, LEAVE, WORD_PASSKEY } from '../../swarm/table/change.ts'
 import {
   CredentialLookup,
   credentialKeys,
@@ -13,10 +12,11 @@ import {
   PASSKEYS_REQUIRED,
   passkeyMode,
 } from '../../swarm/credentials/credentials.ts'
+import { HAS_PASSKEY, KIND_MASK, LEAVE, WORD_PASSKEY } from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
-import { ADMITTED, INVALID, MISSING, PASSKEY_PEER_LIMIT, WRONG_TORRENT } from './rejections.ts'
 import { NO_CREDENTIAL, PASSKEY, type PresentedCredential } from './presented-credential.ts'
+import { ADMITTED, INVALID, MISSING, PASSKEY_PEER_LIMIT, WRONG_TORRENT } from './rejections.ts'
 import { SignatureVerifier } from './signatures.ts'
 
 /** The low 16 bits of a credential number are its slot in the table. */
@@ -57,7 +57,7 @@ export class Authenticator {
     this.nowSeconds = Math.floor(this.now() / 1000)
   }
 
-  /** The passkey mode. If passkeys are off, callers can skip the gate. */
+  /** The passkey mode. If passkeys are off, callers can skip authentication. */
   get mode(): number {
     return passkeyMode(this.store)
   }

@@ -1,12 +1,12 @@
-// Tests clock skew with two gates on one table, one of which is an hour behind. That gate expires passkeys an
-// hour late and rejects signed requests. Both gates reject revoked and forged passkeys.
+// Tests clock skew with two authenticators on one table, one of which is an hour behind. That one expires
+// passkeys an hour late and rejects signed requests. Both reject revoked and forged passkeys.
 
 import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
 import { type Hmac, signedTarget } from '@skep/wire/crypto/signing.ts'
-import { credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
 import { addEntry, revokeEntry } from '../../swarm/credentials/credential-entry.ts'
+import { credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { LocalReplica } from '../http/local-replica.case.ts'
 import { Authenticator } from './authenticator.ts'

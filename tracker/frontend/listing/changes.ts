@@ -3,9 +3,9 @@
 // in full. A watcher only has to remember the last scan that it was sent. Removals are kept in a bounded
 // list; a watcher that falls further behind must start over.
 
+import { SwarmRow } from '../../swarm/queries/row.ts'
 import { C_TORRENT_TOP, RECORD, T_SEQUENCE } from '../../swarm/table/layout.ts'
 import { publicationWords } from '../../swarm/table/publications.ts'
-import { SwarmRow } from '../../swarm/queries/row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Maximum number of removed torrents that are remembered. */
@@ -22,7 +22,7 @@ export class ChangeScanner {
   top = 0
   /** By torrent number, the scan in which its listed values last changed. 0 means that the slot is empty. */
   changedInScan = new Uint32Array(0)
-  /** Total number of removals. The most recent ones are in `gone`. */
+  /** Total number of removals. The most recent ones are in `removals`. */
   removalCount = 0
   private removals: Removal[] = []
   private sequences = new Int32Array(0)

@@ -2,9 +2,9 @@
 // lifetime and identical on all replicas, so it serves as the tie-breaker. Rows are not retained; they are
 // reread when a page is served.
 
+import { SwarmRow } from '../../swarm/queries/row.ts'
 import { C_TORRENT_TOP, RECORD } from '../../swarm/table/layout.ts'
 import { nameOf } from '../../swarm/table/publications.ts'
-import { SwarmRow } from '../../swarm/queries/row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 
@@ -35,14 +35,22 @@ export function keyOf(row: SwarmRow, order: Order): number | string {
 export type SortedSwarms = { readonly numbers: Uint32Array; readonly at: number }
 type ShownPredicate = (key: number | string, number: number) => boolean
 
-export function sortSwarms(store: Store, query: ListQuery, wasShown: ShownPredicate = () => false): SortedSwarms {
+export function sortSwarms(
+  store: Store,
+  query: ListQuery,
+  wasShown: ShownPredicate = () => false,
+): SortedSwarms {
   const result = query.order === 'name' ? byName(store, query, wasShown) : byNumber(store, query, wasShown)
   if (query.reverse) result.numbers.reverse()
   return result
 }
 
-/** Calls `take` for each torrent that matches the filter. `row` is reused between calls. */
-function forEachMatch(store: Store, { filter }: ListQuery, visit: (row: SwarmRow, number: number) => void): void {
+/** Calls `visit` for each torrent that matches the filter. `row` is reused between calls. */
+function forEachMatch(
+  store: Store,
+  { filter }: ListQuery,
+  visit: (row: SwarmRow, number: number) => void,
+): void {
   const row = new SwarmRow(store)
   const matcher = new SwarmFilter(filter)
   const top = store.control[C_TORRENT_TOP]!

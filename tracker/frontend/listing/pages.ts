@@ -3,8 +3,8 @@
 // another replica, the swarms are sorted again and the listing resumes after the last swarm shown.
 
 import { createHash } from 'node:crypto'
-import { RECORD } from '../../swarm/table/layout.ts'
 import { SwarmRow } from '../../swarm/queries/row.ts'
+import { RECORD } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 import { keyOf, type ListQuery, sortSwarms } from './order.ts'
@@ -17,7 +17,7 @@ const MAX_KEY_LENGTH = 100
 
 /**
  * Start of the next page: an offset in a cached list, with the last sort key and torrent number as a
- * fallback. `cut` means that the key is a truncated name.
+ * fallback. `isTruncated` means that the key is a truncated name.
  */
 type Cursor = {
   readonly list: string
@@ -48,7 +48,10 @@ export class Paginator {
     this.row = new SwarmRow(store)
   }
 
-  /** Returns one page. `show` converts each row, which is reused afterwards. Throws `BadToken`. */
+  /**
+   * Returns one page. `convertRow` converts each row, which is reused afterwards. Throws
+   * `InvalidPageTokenError`.
+   */
   page<T>(query: ListQuery, size: number, token: string, convertRow: (row: SwarmRow) => T): PageOf<T> {
     const queryHash = queryHashOf(query)
     const cursor = token === '' ? null : this.expandKey(parseToken(token, queryHash), query)
@@ -102,7 +105,12 @@ export class Paginator {
 }
 
 /** True if a swarm was on an earlier page. Returns false when in doubt, preferring a duplicate to a gap. */
-function isOnEarlierPage(cursor: Cursor, { order, reverse }: ListQuery, key: number | string, number: number): boolean {
+function isOnEarlierPage(
+  cursor: Cursor,
+  { order, reverse }: ListQuery,
+  key: number | string,
+  number: number,
+): boolean {
   const last = order === 'name' ? cursor.key : Number(cursor.key)
   if (cursor.isTruncated && (key as string).startsWith(cursor.key)) return false
   const before = key < last || (key === last && number < cursor.number)

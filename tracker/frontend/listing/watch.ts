@@ -1,12 +1,12 @@
-// Builds WatchSwarms messages. `WatchAll` watches all swarms that match a filter, and `WatchSome` watches
-// specific swarms and their peers. Each sends the current state first and then differences. Messages are
-// built on demand from the current table, so nothing queues up for a slow client. Timing is handled in
-// watchers.ts.
+// Builds WatchSwarms messages. `AllSwarmsWatch` watches all swarms that match a filter, and
+// `SelectedSwarmsWatch` watches specific swarms and their peers. Each sends the current state first and then
+// differences. Messages are built on demand from the current table, so nothing queues up for a slow client.
+// Timing is handled in watchers.ts.
 
-import { RECORD } from '../../swarm/table/layout.ts'
 import { PeersRow, type SwarmPeer } from '../../swarm/queries/peers-row.ts'
-import { publicationWords } from '../../swarm/table/publications.ts'
 import { SwarmRow } from '../../swarm/queries/row.ts'
+import { RECORD } from '../../swarm/table/layout.ts'
+import { publicationWords } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { ChangeScanner, Removal } from './changes.ts'
 import type { SwarmFilter } from './filter.ts'
@@ -30,7 +30,7 @@ export type PeersUpdate = {
   readonly more: number
 }
 
-/** `say` returns the next message, or null if nothing changed. */
+/** `nextUpdate` returns the next message, or null if nothing changed. */
 export type Watch<T> = { nextUpdate(): WatchUpdate<T> | null }
 /** Converts a row for a message. The row is reused afterwards. */
 type RowConverter<T> = (row: SwarmRow) => T
@@ -129,7 +129,7 @@ export class AllSwarmsWatch<T> implements Watch<T> {
   }
 }
 
-/** A range of peers. A `most` of 0 means no limit. */
+/** A range of peers. A `limit` of 0 means no limit. */
 export type PeersPage = { readonly from: number; readonly limit: number }
 type LastSent = { readonly sequence: number; readonly fingerprint: string }
 const ABSENT: LastSent = { sequence: -1, fingerprint: '' }

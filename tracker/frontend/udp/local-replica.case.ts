@@ -1,10 +1,10 @@
 // A replica thread without a Raft log, for tests and benchmarks of the front ends. It takes changes from the
-// rings, applies them at once and reports the outcomes. With `holding` set, it behaves like a leader that
+// rings, applies them at once and reports the outcomes. With `paused` set, it behaves like a leader that
 // cannot commit.
 
 import { writeSync } from 'node:fs'
-import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { allocate, limitsFor, type StoreBuffers } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS, type Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'

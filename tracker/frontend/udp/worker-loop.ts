@@ -8,6 +8,13 @@ import { APPLIED, type OutcomeRing } from '../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { type Control, STOPPING } from '../../threads/state.ts'
 import { Backlog } from './filter/backlog.ts'
+import type { LocalPeers } from './filter/local-peers.ts'
+import type { SenderFilter } from './filter/sender-filter.ts'
+import type { WakeupCoalescer } from './poll-delay.ts'
+import { isEventAnnounce, looksLikeConnect } from './protocol/constants.ts'
+import type { PacketHandler } from './protocol/packet.ts'
+import type { PendingCommits } from './protocol/pending.ts'
+import { looksLikeRequest, RequestQueue } from './protocol/request-queue.ts'
 import {
   BATCHES,
   type Counts,
@@ -26,15 +33,8 @@ import {
   WAITING_NOW,
   WAITING_TIMEOUTS,
 } from './socket/counters.ts'
-import type { WakeupCoalescer } from './poll-delay.ts'
-import type { SenderFilter } from './filter/sender-filter.ts'
-import type { LocalPeers } from './filter/local-peers.ts'
-import type { PacketHandler } from './protocol/packet.ts'
-import type { PendingCommits } from './protocol/pending.ts'
 import type { Inbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
-import { looksLikeRequest, RequestQueue } from './protocol/request-queue.ts'
-import { isEventAnnounce, looksLikeConnect } from './protocol/constants.ts'
 
 /** Number of iterations for which an empty socket is skipped while another keeps the worker busy. */
 const IDLE_SKIP_ITERATIONS = 8
@@ -103,7 +103,8 @@ class SocketState {
     this.waiting = new RequestQueue(socket.family, maxWaiting, socket.inbox.routeWords)
     this.putOff = new RequestQueue(socket.family, MAX_POSTPONED, socket.inbox.routeWords)
     this.isMulticast = socket.isMulticast === true
-    this.idleSkipIterations = isOnlySocket || this.isMulticast || socket.pollsWithoutSyscall === true ? 0 : IDLE_SKIP_ITERATIONS
+    this.idleSkipIterations =
+      isOnlySocket || this.isMulticast || socket.pollsWithoutSyscall === true ? 0 : IDLE_SKIP_ITERATIONS
     this.origin = new Int32Array(socket.outbox.slots)
   }
 }
@@ -174,7 +175,10 @@ export class WorkerLoop {
 
   /** True if no request waits for its commit or for a retry. */
   get isDrained(): boolean {
-    return this.options.pending.count === 0 && this.socketStates.every((socketState) => socketState.putOff.count === 0)
+    return (
+      this.options.pending.count === 0 &&
+      this.socketStates.every((socketState) => socketState.putOff.count === 0)
+    )
   }
 
   /** Builds the responses for changes whose outcome has arrived. */
@@ -183,7 +187,7 @@ export class WorkerLoop {
     let busy = false
     const again = pending.retryCount
     pending.retryCount = 0
-    // `again` is refilled from the front during this loop, but never ahead of the read position.
+    // `retrySlots` is refilled from the front during this loop, but never ahead of the read position.
     for (let j = 0; j < again; j++) busy = this.processOutcome(pending.retrySlots[j]!, APPLIED) || busy
     this.writerBlocked = pending.retryCount > 0
     while (outcomes.next()) {
@@ -281,7 +285,8 @@ export class WorkerLoop {
       this.options.counts[GROUP_ELSEWHERE]! += waiting.count
       waiting.shift(waiting.count)
     }
-    for (; waiting.count > 0; waiting.shift(1)) this.handleMulticast(socketState, waiting.inbox, waiting.slot(0), since)
+    for (; waiting.count > 0; waiting.shift(1))
+      this.handleMulticast(socketState, waiting.inbox, waiting.slot(0), since)
   }
 
   /** Makes the next iteration poll every socket. Call after sleeping. */
@@ -301,7 +306,8 @@ export class WorkerLoop {
     const { packets } = this.options
     const { outbox } = socketState.socket
     // Discard the client's postponed announces, which would otherwise be applied after this newer one.
-    if (socketState.putOff.count > 0 && isEventAnnounce(inbox, i)) socketState.putOff.discardFromSender(inbox, i)
+    if (socketState.putOff.count > 0 && isEventAnnounce(inbox, i))
+      socketState.putOff.discardFromSender(inbox, i)
     const length = packets.handle(inbox, i, outbox, socketState.number)
     if (length === 0) {
       if (packets.postponed) this.putOff(socketState, inbox, i, arrivedMs)
@@ -436,7 +442,10 @@ export class WorkerLoop {
     const { outbox } = socketState.socket
     const now = this.options.now()
     // Multicast responses were built in this iteration, so the leadership term must have started before it.
-    if (control.canSendCommitted(now) && !(socketState.isMulticast && control.leaderSinceMs(now) > this.nowMs)) {
+    if (
+      control.canSendCommitted(now) &&
+      !(socketState.isMulticast && control.leaderSinceMs(now) > this.nowMs)
+    ) {
       this.transmit(socketState.socket)
       return true
     }
@@ -474,7 +483,8 @@ export class WorkerLoop {
       this.publishedTail = ring.tail
       ring.publish()
       control.wakeReplica()
-    } else if (refreshes.freeWords(refreshes.words.length >> 1) < refreshes.words.length >> 1) control.wakeReplica()
+    } else if (refreshes.freeWords(refreshes.words.length >> 1) < refreshes.words.length >> 1)
+      control.wakeReplica()
   }
 
   private housekeep(now: number): void {

@@ -1,12 +1,12 @@
 // Passkey checks for WebSocket clients. A connection has one passkey, from its URL, which is checked for
 // every message. Signatures are not supported, because browsers have no client keys.
 
-import { Authenticator } from '../auth/authenticator.ts'
-import { ADMITTED, AUTH_FAILURE_MESSAGES } from '../auth/rejections.ts'
-import type { PresentedCredential } from '../auth/presented-credential.ts'
-import { DETAILS, HAS_PASSKEY, WORD_DETAILS, WORD_PASSKEY } from '../../swarm/table/change.ts'
 import { PASSKEYS_OFF } from '../../swarm/credentials/credentials.ts'
+import { DETAILS, HAS_PASSKEY, WORD_DETAILS, WORD_PASSKEY } from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import { Authenticator } from '../auth/authenticator.ts'
+import type { PresentedCredential } from '../auth/presented-credential.ts'
+import { ADMITTED, AUTH_FAILURE_MESSAGES } from '../auth/rejections.ts'
 import type { AnnouncedState } from './connection/peer-registry.ts'
 
 export class WebPasskeys {
@@ -36,7 +36,11 @@ export class WebPasskeys {
    * Adds the most recently authenticated passkey, the peer_id and the transfer totals to a change record
    * (change.ts).
    */
-  addPasskeyFields(record: Int32Array, peerId: Uint8Array, { downloadedBytes, uploadedBytes }: AnnouncedState): void {
+  addPasskeyFields(
+    record: Int32Array,
+    peerId: Uint8Array,
+    { downloadedBytes, uploadedBytes }: AnnouncedState,
+  ): void {
     const { authenticator } = this
     if (authenticator.mode === PASSKEYS_OFF || authenticator.credentialNumber === 0) return
     const bytes = Buffer.from(record.buffer, record.byteOffset + WORD_DETAILS * 4)
@@ -47,9 +51,11 @@ export class WebPasskeys {
     bytes.writeBigUInt64BE(BigInt(uploadedBytes), 40)
   }
 
-  /** Like `Gate.afterwards`, but returns the failure message, or '' if there is none. */
+  /** Like `Authenticator.checkAfterCommit`, but returns the failure message, or '' if there is none. */
   checkAfterCommit(words: Int32Array, at: number, known: boolean): string {
     const { authenticator } = this
-    return AUTH_FAILURE_MESSAGES[authenticator.mode === PASSKEYS_OFF ? ADMITTED : authenticator.checkAfterCommit(words, at, known)]!
+    return AUTH_FAILURE_MESSAGES[
+      authenticator.mode === PASSKEYS_OFF ? ADMITTED : authenticator.checkAfterCommit(words, at, known)
+    ]!
   }
 }

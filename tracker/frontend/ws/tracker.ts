@@ -1,7 +1,7 @@
 // The WebTorrent tracker protocol: announces, offers, answers and scrapes, from message to response. A change
 // to the swarm table gets its response once its outcome is known. Offers go to other peers of the swarm,
 // either on this replica or through a relay to another. This module has no sockets or timers; the front end
-// calls `drain`, `sweep` and `tend`.
+// calls `drain`, `sweep` and `refreshPeers`.
 
 import {
   announceReply,
@@ -53,7 +53,7 @@ const SPARE_PEERS = 4
  * clients.
  */
 const LEAVE_RING_FRACTION = 0.5
-/** Number of `tend` calls, one per second, that it takes to visit all local peers. */
+/** Number of `refreshPeers` calls, one per second, that it takes to visit all local peers. */
 const REFRESH_ROUND = 16
 /** Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing. */
 const MAX_RESPONSE_TRIES = 16
@@ -245,7 +245,7 @@ export class WebTracker {
   }
 
   /**
-   * Writes a peer's change record. If `said` is given, its totals are accounted to the most recently
+   * Writes a peer's change record. If `state` is given, its totals are accounted to the most recently
    * authenticated passkey.
    */
   private writeRecord(

@@ -1,5 +1,5 @@
-// Client side of multicast tracker discovery (wire/tracker/discovery.ts). It uses node:dgram, so it works on any
-// platform. Responses are matched by transaction ID but are not authenticated.
+// Client side of multicast tracker discovery (wire/tracker/discovery.ts). It uses node:dgram, so it works on
+// any platform. Responses are matched by transaction ID but are not authenticated.
 
 import { randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
@@ -23,7 +23,7 @@ type Groups = { readonly group: Endpoint | null; readonly group6: Endpoint | nul
 
 /**
  * Queries all links and returns one result per cluster, possibly none. Stops shortly after the first
- * response, at `timeoutMs`, or when `enough` aborts. Rejects if no link can send.
+ * response, at `timeoutMs`, or when `signal` aborts. Rejects if no link can send.
  */
 export async function queryLinks(
   links: readonly Link[],
@@ -66,7 +66,7 @@ export async function queryLinks(
   return [...found.values()]
 }
 
-/** Opens a socket for querying a group on one link. `heard` receives the responses. */
+/** Opens a socket for querying a group on one link. `onResponse` receives the responses. */
 export async function openQuerySocket(
   { name, addresses }: Link,
   group: Endpoint,

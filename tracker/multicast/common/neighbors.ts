@@ -23,7 +23,7 @@ type Session = { highest: number; replayWindow: number; lastSeenMs: number }
  * Result of receiving a message:
  * - `new`: accepted, from a new neighbor.
  * - `known`: accepted, from a known neighbor.
- * - `again`: a duplicate, or too old.
+ * - `duplicate`: a duplicate, or too old.
  * - `unproven`: it does not echo our session, so the sender has not heard us yet or it is a replay. Send a
  *   message soon.
  * - `own`: our own message, looped back.
@@ -42,7 +42,7 @@ export class NeighborTable {
   private sessionSinceMs = Number.NEGATIVE_INFINITY
   private counter = 0
 
-  /** `makeSession` returns 16 random hexadecimal digits. */
+  /** `createSessionId` returns 16 random hexadecimal digits. */
   constructor(createSessionId: () => string) {
     this.createSessionId = createSessionId
   }
@@ -91,7 +91,10 @@ export class NeighborTable {
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
-  /** Anti-replay check (RFC 4303, section 3.4.3). Bit i of `seen` stands for the counter `highest` - i. */
+  /**
+   * Anti-replay check (RFC 4303, section 3.4.3). Bit i of `replayWindow` stands for the counter `highest` -
+   * i.
+   */
   private checkReplayWindow(name: string, counter: number, nowMs: number): boolean {
     const session = this.sessions.get(name) ?? this.remember(name, nowMs)
     if (session === null) return false

@@ -1,12 +1,21 @@
 // Creates the sidecar's sockets with system calls, for features that node:dgram lacks: binding to one
-// interface, kernel receive timestamps, and batched I/O as in tracker/frontend/udp. Requires Linux 5.7 or newer,
-// because older kernels need a capability for SO_BINDTODEVICE.
+// interface, kernel receive timestamps, and batched I/O as in tracker/frontend/udp. Requires Linux 5.7 or
+// newer, because older kernels need a capability for SO_BINDTODEVICE.
 
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { bind, clockGettime, close, errorName, getsockname, pin, setsockopt, socket } from '../../native/libc.ts'
 import { BatchSocket } from '../../frontend/udp/socket/mmsg.ts'
 import { ADDRESS_WORDS, AF_INET, AF_INET6 } from '../../frontend/udp/socket/slots.ts'
+import {
+  bind,
+  clockGettime,
+  close,
+  errorName,
+  getsockname,
+  pin,
+  setsockopt,
+  socket,
+} from '../../native/libc.ts'
 import type { Link } from './links.ts'
 
 const SOCK_DGRAM = 2
@@ -67,8 +76,7 @@ class SocketBuilder {
   bind(family: 4 | 6, { host, port }: Endpoint): number {
     scratch.fill(0, 0, ADDRESS_WORDS)
     putEndpoint(scratch, 0, { host, port })
-    if (bind(this.fd, scratchAddress, family === 4 ? 16 : 28) !== 0)
-      this.fail(`bind to ${host} port ${port}`)
+    if (bind(this.fd, scratchAddress, family === 4 ? 16 : 28) !== 0) this.fail(`bind to ${host} port ${port}`)
     scratch[16] = 28
     getsockname(this.fd, scratchAddress, scratchAddress + 64)
     return (scratchBytes[2]! << 8) | scratchBytes[3]!
@@ -81,7 +89,7 @@ class SocketBuilder {
   }
 }
 
-/** Writes an address slot (udp/slots.ts) of 8 words at `at`. */
+/** Writes an address slot (udp/socket/slots.ts) of 8 words at `at`. */
 export function putEndpoint(words: Int32Array, at: number, { host, port }: Endpoint, scope = 0): void {
   const raw4 = parseIPv4(host)
   const bytes = new Uint8Array(words.buffer, words.byteOffset + at * 4, ADDRESS_WORDS * 4)

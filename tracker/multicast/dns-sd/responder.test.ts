@@ -24,8 +24,8 @@ const dataOf = (record: DnsRecord): string => {
   return record.type === 'OTHER' ? '' : record.address
 }
 const recordLine = (record: DnsRecord): string => {
-  const kept = record.ttlSeconds === 0 ? 'gone' : `${record.ttlSeconds}s`
-  return `${record.name} ${record.type} ${dataOf(record)} (${kept}${record.flush ? ', mine alone' : ''})`
+  const kept = record.ttlSeconds === 0 ? 'goodbye' : `${record.ttlSeconds}s`
+  return `${record.name} ${record.type} ${dataOf(record)} (${kept}${record.flush ? ', cache-flush' : ''})`
 }
 
 /** Formats an outgoing message, after checking that its wire encoding can be decoded. */
@@ -36,17 +36,17 @@ function show({ message, to }: MdnsOutput): string[] {
     records.map((record) => `  ${advertisement}${recordLine(record)}`)
   const query = message.questions.map(({ name, type }) => `  ${name} ${type}?`)
   return [
-    `${to === null ? 'to all' : `to ${to.address}:${to.port}`}${message.id === 0 ? '' : ` #${message.id}`}`,
+    `${to === null ? 'multicast' : `to ${to.address}:${to.port}`}${message.id === 0 ? '' : ` #${message.id}`}`,
     ...query,
     ...lines('', message.answers),
-    ...lines('would have ', message.authorities),
-    ...lines('besides ', message.additionals),
+    ...lines('authority ', message.authorities),
+    ...lines('additional ', message.additionals),
   ]
 }
 
 /**
  * Parses a message. Lines are `NAME TYPE?` (a question; append `!` for a unicast response), `NAME TYPE DATA`
- * (an answer) or `would have NAME TYPE DATA` (a probe's authority record).
+ * (an answer) or `authority NAME TYPE DATA` (a probe's authority record).
  */
 function read(text: string): DnsMessage {
   const questions: Question[] = []
@@ -54,8 +54,8 @@ function read(text: string): DnsMessage {
   const authorities: DnsRecord[] = []
   let response = false
   for (const line of text.split('\n').filter((one) => one !== '')) {
-    const probe = line.startsWith('would have ')
-    const [name, type, ...data] = line.replace('would have ', '').replace('known ', '').split(' ')
+    const probe = line.startsWith('authority ')
+    const [name, type, ...data] = line.replace('authority ', '').replace('known ', '').split(' ')
     const query = /^(\w+)\?(!?)$/.exec(type!)
     if (query !== null) questions.push({ name: name!, type: query[1]!, unicast: query[2] === '!' })
     else {
@@ -87,15 +87,15 @@ test('probes, announces, defends and releases names, and responds to queries', a
     return lines
   }
   await runCases(new URL('testdata/responder.txt', import.meta.url), ({ command, words, options, input }) => {
-    const more = Number(options.get('then') ?? 0)
+    const more = Number(options.get('run-ms') ?? 0)
     if (command === 'new') {
       responder = new Responder(() => 0.5)
       now = 0
     }
     const output =
-      command === 'leave'
+      command === 'withdraw'
         ? responder.advertise(null, now)
-        : command === 'hear'
+        : command === 'receive'
           ? responder.receive(
               { message: read(input), address: '10.0.0.9', port: Number(options.get('from') ?? 5353) },
               now,
@@ -118,7 +118,7 @@ test('output stays bounded under a flood of queries and conflicts, and the respo
     'r1.local ANY?!',
     'r1.local A 10.0.0.66',
     'R1._skep._tcp.local SRV 1 x.local',
-    'would have r1.local A 255.0.0.1',
+    'authority r1.local A 255.0.0.1',
   ]
   for (let i = 0; i < 20_000; i++, now += 1) {
     const port = random.chance(0.2) ? 4000 : 5353

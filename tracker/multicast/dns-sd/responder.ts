@@ -51,10 +51,17 @@ const LEGACY_SECONDS = 10
 /** Maximum number of unicast responses per second. */
 const MAX_UNICASTS_PER_SECOND = 50
 
-/** A scheduled response. `asker` is the querier's address, or '' if there were several. */
+/** A scheduled response. `querier` is the querier's address, or '' if there were several. */
 type ScheduledResponse = { readonly atMs: number; readonly querier: string }
 
-const EMPTY_MESSAGE = { id: 0, truncated: false, questions: [], answers: [], authorities: [], additionals: [] }
+const EMPTY_MESSAGE = {
+  id: 0,
+  truncated: false,
+  questions: [],
+  answers: [],
+  authorities: [],
+  additionals: [],
+}
 const response = (answers: readonly DnsRecord[], additionals: readonly DnsRecord[] = []): DnsMessage => ({
   ...EMPTY_MESSAGE,
   response: true,
@@ -99,7 +106,8 @@ export class Responder {
   }
 
   /**
-   * Replaces the advertisement, or withdraws it if `what` is null. Returns goodbyes for the removed records.
+   * Replaces the advertisement, or withdraws it if `advertisement` is null. Returns goodbyes for the removed
+   * records.
    */
   advertise(advertisement: Advertisement | null, nowMs: number): MdnsOutput[] {
     const before = this.isAdvertised ? this.records : []
@@ -171,7 +179,9 @@ export class Responder {
       this.steps++
       this.stepMs = nowMs + PROBE_MS
       const questions = this.nsecRecords.map(({ name }): Question => ({ name, type: 'ANY', unicast: false }))
-      const authorities = this.records.filter(({ flush }) => flush).map((record) => ({ ...record, flush: false }))
+      const authorities = this.records
+        .filter(({ flush }) => flush)
+        .map((record) => ({ ...record, flush: false }))
       return toMulticast({ ...EMPTY_MESSAGE, response: false, questions, authorities })
     }
     if (this.probing) this.begin(false, nowMs)
@@ -193,7 +203,8 @@ export class Responder {
     const outputs = [...answers, ...additionals].filter(({ ttlSeconds }) => ttlSeconds > 0)
     for (const record of outputs)
       for (const [waiting] of this.scheduled)
-        if (sameRecord(waiting, record) && record.ttlSeconds >= waiting.ttlSeconds) this.scheduled.delete(waiting)
+        if (sameRecord(waiting, record) && record.ttlSeconds >= waiting.ttlSeconds)
+          this.scheduled.delete(waiting)
     const conflictsWithOurs = (record: DnsRecord): boolean => {
       const ours = this.records.filter(
         ({ flush, type, name }) => flush && type === record.type && sameName(name, record.name),

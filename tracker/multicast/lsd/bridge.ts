@@ -1,19 +1,30 @@
 // Bridges Local Service Discovery (BEP 14) to the tracker while the cluster setting `lsd` is on. Each
 // announcement heard on the link is forwarded to the local replica's proxy port as a BEP 15 announce on the
-// client's behalf. Only the leader accepts these (udp/local-peers.ts), so a message counts once however many
-// sidecars hear it. The bridge never sends BEP 14 messages, because they can only announce the sender's own
-// address.
+// client's behalf. Only the leader accepts these (udp/filter/local-peers.ts), so a message counts once
+// however many sidecars hear it. The bridge never sends BEP 14 messages, because they can only announce the
+// sender's own address.
 
 import { createHash, randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { decodeLocalAnnounce, LSD_GROUP_4, LSD_GROUP_6, LSD_PORT } from '@skep/wire/bittorrent/lsd.ts'
-import { MAX_PROXY_V2_BYTES, mappedAddress, ProxyHeader, SPP, writeProxyV2 } from '@skep/wire/net/proxy-header.ts'
-import { decodeUdpResponse, EVENT_NONE, EVENT_STOPPED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
+import {
+  MAX_PROXY_V2_BYTES,
+  mappedAddress,
+  ProxyHeader,
+  SPP,
+  writeProxyV2,
+} from '@skep/wire/net/proxy-header.ts'
+import {
+  decodeUdpResponse,
+  EVENT_NONE,
+  EVENT_STOPPED,
+  encodeRequest,
+} from '@skep/wire/tracker/udp-tracker.ts'
 import type { Counts } from '../common/counters.ts'
-import type { ReplicaState } from '../common/replica-state.ts'
 import { groupsOn, type Link } from '../common/links.ts'
 import { openLocalSocket } from '../common/local-socket.ts'
+import type { ReplicaState } from '../common/replica-state.ts'
 import type { Clocks } from '../common/sockets.ts'
 import { LsdPeerCache, type PeerWithSwarms } from './peer-cache.ts'
 
@@ -88,7 +99,9 @@ export class LsdBridge {
     try {
       this.sockets.set(
         key,
-        openLocalSocket(link, group, 1, this.options.counts, (bytes, from) => this.onAnnouncement(bytes, from.address)),
+        openLocalSocket(link, group, 1, this.options.counts, (bytes, from) =>
+          this.onAnnouncement(bytes, from.address),
+        ),
       )
     } catch {
       // Retried at the next change of links or replica state. Readiness depends only on the tracker's own

@@ -11,7 +11,7 @@ import {
   encodeUdpResponse,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { LoopbackProxy, type Datagram } from './loopback-proxy.ts'
+import { type Datagram, LoopbackProxy } from './loopback-proxy.ts'
 
 const hash = new Uint8Array(20).fill(7)
 const announce = (transactionId: number, connectionId = 5n): Uint8Array =>
@@ -50,7 +50,8 @@ function setUp() {
     })
   return {
     ...{ proxy, upstreamSocket },
-    request: (client: string, request: Uint8Array, now = 0) => deliver(proxy.handleRequest(client, request, now), now),
+    request: (client: string, request: Uint8Array, now = 0) =>
+      deliver(proxy.handleRequest(client, request, now), now),
     /** Advances time in steps of 250 ms. */
     wait: (from: number, until: number): string[] => {
       const responses: string[] = []
@@ -77,10 +78,10 @@ test('clients with the same transaction ID get their own responses over one upst
 
 test('a lost request is retransmitted for the client and answered once', () => {
   const w = setUp()
-  w.upstreamSocket.silent = true
+  w.cluster.silent = true
   assert.deepEqual(w.request('a', announce(2)), [])
   assert.deepEqual(w.wait(0, 5000), [])
-  w.upstreamSocket.silent = false
+  w.cluster.silent = false
   assert.deepEqual(w.wait(5250, 9000), ['7000 ms a: announce 2'])
   assert.deepEqual(w.wait(9250, 30_000), [])
   assert.deepEqual([w.proxy.size, w.proxy.silentSinceMs], [0, null])
@@ -89,28 +90,28 @@ test('a lost request is retransmitted for the client and answered once', () => {
 test('a rejected connection ID is renewed and delays the response by one second', () => {
   const w = setUp()
   w.request('a', announce(2))
-  w.upstreamSocket.id = 2n
+  w.cluster.id = 2n
   assert.deepEqual(w.request('a', announce(3), 10_000), [])
   assert.deepEqual(w.wait(10_250, 12_000), ['11000 ms a: announce 3'])
 })
 
 test('a retransmission by the client does not create a second request', () => {
   const w = setUp()
-  w.upstreamSocket.silent = true
+  w.cluster.silent = true
   w.request('a', announce(2))
   w.request('a', announce(2), 100)
   assert.equal(w.proxy.size, 1)
-  w.upstreamSocket.silent = false
+  w.cluster.silent = false
   assert.deepEqual(w.wait(250, 3000), ['1000 ms a: announce 2'])
 })
 
 test('pending requests are resent after switching to another upstream', () => {
   const w = setUp()
   w.request('a', announce(1))
-  w.upstreamSocket.silent = true
+  w.cluster.silent = true
   w.request('a', announce(2), 1000)
   assert.equal(w.proxy.silentSinceMs, 1000)
-  Object.assign(w.upstreamSocket, { silent: false, id: 7n })
+  Object.assign(w.cluster, { silent: false, id: 7n })
   const sent = w.proxy.resetUpstream(4000)
   assert.equal(sent.length, 1)
   const response = encodeUdpResponse(
@@ -122,7 +123,7 @@ test('pending requests are resent after switching to another upstream', () => {
 
 test('pending requests are bounded and expire', () => {
   const w = setUp()
-  w.upstreamSocket.silent = true
+  w.cluster.silent = true
   for (let i = 0; i < 5000; i++) w.request(`client ${i}`, announce(i))
   assert.deepEqual([w.proxy.size, w.proxy.droppedCount], [1024, 5000 - 1024])
   w.requests()
@@ -137,7 +138,7 @@ test('malformed requests and responses are ignored', () => {
   odd[11] = 9
   for (const bytes of [new Uint8Array(0), new Uint8Array(16), odd, new Uint8Array(3000)])
     assert.deepEqual(w.proxy.handleRequest('a', bytes, 0), [])
-  w.upstreamSocket.silent = true
+  w.cluster.silent = true
   w.request('a', announce(2))
   for (const bytes of [new Uint8Array(4), new Uint8Array(20), new Uint8Array(20).fill(1)])
     assert.deepEqual(w.proxy.handleResponse(bytes, 0), [])

@@ -57,7 +57,7 @@ export class LoopbackProxy {
   /** Time since which requests have been pending without any response, or null if none is pending. */
   silentSinceMs: number | null = null
 
-  /** `draw` returns unpredictable 32-bit transaction IDs. */
+  /** `randomTransactionId` returns unpredictable 32-bit transaction IDs. */
   constructor(randomTransactionId: () => number = () => randomInt(2 ** 32)) {
     this.randomTransactionId = randomTransactionId
   }

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
+import { DiskHealth } from './disk-health.ts'
 import { Election, rankOf } from './election.ts'
 import { LeadershipTransfer, successor } from './transfer.ts'
-import { DiskHealth } from './ready-votes.ts'
 
 test('election timing (testdata/election.txt)', async () => {
   let election = new Election({ tickMs: 100, electionTicks: 20 }, 0)
@@ -26,16 +26,16 @@ test('election timing (testdata/election.txt)', async () => {
         )
         if (c.words.includes('fresh')) election.skipInitialTimeout(at)
         return ''
-      case 'heard':
+      case 'reset-timer':
         election.resetTimer(at)
         return ''
       case 'voted':
         election.postpone(at, integerOption(c, 'voters'))
         return ''
-      case 'stood':
+      case 'campaigned':
         election.recordCampaign(at)
         return ''
-      case 'stands': {
+      case 'next-campaign': {
         const many = integerOption(c, 'voters', 3)
         return integersOption(c, 'ranks')
           .map((rank) => `rank ${rank}: ${election.nextCampaignMs(rank, many)}`)
@@ -59,7 +59,11 @@ test('disk failure reports expire and count in both halves of a joint configurat
   assert.equal(votes.isMajorityFailing(conf([1, 2, 3]), 20), true)
   assert.equal(votes.isMajorityFailing(conf([1, 2, 3, 4, 5]), 20), false)
   assert.equal(votes.isMajorityFailing(conf([3, 4, 5], [1, 2, 3]), 20), true)
-  assert.equal(votes.isMajorityFailing(conf([1, 2, 3]), 2015), false, 'the failure report of the first member has expired')
+  assert.equal(
+    votes.isMajorityFailing(conf([1, 2, 3]), 2015),
+    false,
+    'the failure report of the first member has expired',
+  )
   assert.equal(votes.record(2, false, 2016), true)
   assert.ok(votes.isReady(2, 2016))
 })
@@ -103,7 +107,10 @@ test('a leadership transfer waits for proposals to apply, is requested once, and
   assert.equal(h.step({ ...facts, transferee: 2, progress: both }).kind, 'wait')
   assert.equal(h.step({ ...facts, isLeader: false, progress: [] }).kind, 'done')
   assert.equal(h.step({ ...facts, term: 4, progress: both }).kind, 'done')
-  assert.match(JSON.stringify(h.step({ ...facts, progress: both })), /leadership transfer to member \d+ timed out/)
+  assert.match(
+    JSON.stringify(h.step({ ...facts, progress: both })),
+    /leadership transfer to member \d+ timed out/,
+  )
   const slow = new LeadershipTransfer(2, 3, 2000)
   const behind = slow.step({ ...facts, nowMs: 2000, applied: 10, progress: [progress(2, 3)] })
   assert.match(JSON.stringify(behind), /7 entries behind/)

@@ -5,8 +5,8 @@ import type { ConfState, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { Echoes, raftType } from '../transport/frames/echo.ts'
 import { type Frame, RAFT, type Stamp } from '../transport/frames/frame.ts'
-import { LeaseGrants } from './follower.ts'
 import { currentTenure, type LeaderTenure, leaderLeaseUntil, NO_TENURE } from './lease.ts'
+import { LeaseGrants } from './lease-grants.ts'
 
 export type LeaseInput = {
   readonly status: Status

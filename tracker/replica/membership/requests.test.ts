@@ -7,11 +7,18 @@ import { test } from 'node:test'
 import type { ConfChange, ConfState, Progress } from '@skep/raft'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import fc from 'fast-check'
-import { applyConfiguration, type Directory, EMPTY_DIRECTORY, idsOf, type Member, nameOf } from '../directory/directory.ts'
+import {
+  applyConfiguration,
+  type Directory,
+  EMPTY_DIRECTORY,
+  idsOf,
+  type Member,
+  nameOf,
+} from '../directory/directory.ts'
 import { numbersOf } from '../directory/numbers.ts'
 import { planMembershipChange } from './plan.ts'
 import { decideRequest, type MembershipRequest } from './requests.ts'
-import { majority, type MembershipStep, type ClusterView } from './view.ts'
+import { type ClusterView, type MembershipStep, majority } from './view.ts'
 
 type MemberState = { id: number; lag: number | null; silentMs: number | null }
 type World = {
@@ -106,7 +113,7 @@ const cluster = (c: Case): World => {
       ...(more.includes('kept') ? { learner: true } : {}),
       ...(option('number') === undefined ? {} : { number: Number(option('number')) }),
     })
-    desiredNumbers.set(id, Number(option('wish') ?? 0))
+    desiredNumbers.set(id, Number(option('request-number') ?? 0))
     if (kind === 'voter') voters.push(id)
     else learners.push(id)
     const silent = option('silent')
@@ -170,7 +177,7 @@ const requestOf = (c: Case): MembershipRequest => {
       name: c.words[0] ?? '',
       address: c.options.get('address') ?? `${c.words[0]}.example:5560`,
       ...(c.words.includes('learner') ? { learner: true } : {}),
-      ...(c.options.has('wish') ? { number: integerOption(c, 'wish') } : {}),
+      ...(c.options.has('request-number') ? { number: integerOption(c, 'request-number') } : {}),
     }
   if (c.command === 'remove') return { kind: 'remove', target: c.words[0]! }
   if (c.command === 'transfer') return { kind: 'transfer', to: c.words[0] ?? '' }
@@ -189,7 +196,7 @@ for (const file of readdirSync(FOLDER))
       }
       if (world === null) throw new Error(`${c.place}: no cluster yet`)
       if (c.command === 'numbers') return numbersText(world)
-      if (c.command === 'wish') {
+      if (c.command === 'request-number') {
         for (const [name, number] of c.options)
           world.desiredNumbers!.set(world.directory.members.find((m) => m.name === name)!.id, Number(number))
         return 'ok'
@@ -197,7 +204,9 @@ for (const file of readdirSync(FOLDER))
       if (c.command !== 'is')
         return describeStep(
           world,
-          c.command === 'tend' ? planMembershipChange(viewOf(world)) : decideRequest(viewOf(world), requestOf(c)),
+          c.command === 'reconcile'
+            ? planMembershipChange(viewOf(world))
+            : decideRequest(viewOf(world), requestOf(c)),
         )
       const member = world.directory.members.find((m) => String(m.id) === c.words[0] || m.name === c.words[0])
       const id = member?.id ?? Number(c.words[0])
@@ -218,7 +227,10 @@ type Act = readonly [what: number, a: number, b: number, lag: number, silentMs: 
  * Runs random requests and failures against a cluster with up to nine member names, calling `check` after
  * each.
  */
-const play = (acts: readonly Act[], check: (w: World, before: World, step: MembershipStep | null) => void): void => {
+const play = (
+  acts: readonly Act[],
+  check: (w: World, before: World, step: MembershipStep | null) => void,
+): void => {
   const w: World = {
     self: 1,
     isLeader: true,
@@ -240,7 +252,12 @@ const play = (acts: readonly Act[], check: (w: World, before: World, step: Membe
     if (what === 0) w.target.set(Number(pick(a)), { id: Number(pick(a)), lag, silentMs })
     else if (what === 1) {
       w.target.set(++ids, { id: ids, lag, silentMs })
-      step = decideRequest(viewOf(w), { kind: 'add', id: ids, name: `r${a % 9}`, address: `h${ids}:${b + 1}` })
+      step = decideRequest(viewOf(w), {
+        kind: 'add',
+        id: ids,
+        name: `r${a % 9}`,
+        address: `h${ids}:${b + 1}`,
+      })
     } else if (what === 2) step = decideRequest(viewOf(w), { kind: 'promote', target: [pick(a), pick(b)] })
     else if (what === 3) step = decideRequest(viewOf(w), { kind: 'demote', target: [pick(a), pick(b)] })
     else if (what === 4) step = decideRequest(viewOf(w), { kind: 'remove', target: pick(a) })

@@ -2,10 +2,10 @@
 // are removed. The number of concurrent backups is limited, and idle ones are abandoned.
 
 import { randomUUID } from 'node:crypto'
-import { encodeBackup } from '../snapshot/export.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { withoutKeys } from '../../swarm/machine/backup-conversion.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import { encodeBackup } from '../snapshot/backup-file.ts'
 import type { StartedBackup } from './common/messages.ts'
 import type { ReplicaComponents } from './components.ts'
 
@@ -33,7 +33,9 @@ export class BackupStreams {
   async begin(): Promise<StartedBackup> {
     this.sweep()
     if (this.backups.size >= MAX_CONCURRENT_BACKUPS)
-      throw new Error(`the maximum of ${MAX_CONCURRENT_BACKUPS} backups is already in progress: try again later`)
+      throw new Error(
+        `the maximum of ${MAX_CONCURRENT_BACKUPS} backups is already in progress: try again later`,
+      )
     const { log, identity, member } = this.parts
     const { replica } = member
     await replica.snapshots.take(replica.applied, replica.confState)

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { MembershipReply } from '../membership/controller.ts'
-import { checkExport } from '../snapshot/export.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { readSettings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import type { MembershipReply } from '../membership/controller.ts'
+import { checkExport } from '../snapshot/backup-file.ts'
 import { seeders } from './front-end.case.ts'
 import { applied, type TestReplica, withGroup } from './group.case.ts'
 
@@ -129,7 +129,9 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
     // On a busy machine, the leader may have changed by now.
     const remove = async (): Promise<MembershipReply> => {
       const reply = await (await leading()).handle.members({ kind: 'remove', target: gone.name })
-      return !reply.ok && (reply.retryable || /is not the leader/.test(reply.message)) ? await remove() : reply
+      return !reply.ok && (reply.retryable || /is not the leader/.test(reply.message))
+        ? await remove()
+        : reply
     }
     const other = await remove()
     assert.ok(other.ok, other.message)

@@ -3,12 +3,12 @@
 
 import { PUBLICATIONS_MIN_VERSION } from '../../swarm/table/publications.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import type { BackupStreams } from './backup.ts'
+import { recordAuditEvent } from './changes/audit.ts'
+import type { LocalFault, ReplicaCommand, ReplicaResponses, TimelineEvent } from './common/messages.ts'
+import { DEFAULT_COMMIT_TIMEOUT_MS, type ReplicaComponents } from './components.ts'
 import { drain } from './drain.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
-import type { LocalFault, ReplicaCommand, ReplicaResponses, TimelineEvent } from './common/messages.ts'
-import { recordAuditEvent } from './changes/audit.ts'
-import { DEFAULT_COMMIT_TIMEOUT_MS, type ReplicaComponents } from './components.ts'
-import type { BackupStreams } from './backup.ts'
 import { type LoopState, statusOf } from './status.ts'
 
 export type CommandHandlerOptions = {
@@ -62,7 +62,7 @@ function execute(
       )
     case 'fault':
       return parts.network?.fault(command.member, command.fault) ?? false
-    case 'own fault':
+    case 'localFault':
       return injectLocalFault(parts, command.fault)
     case 'drain':
       return drain(parts, command.on)

@@ -4,31 +4,31 @@
 
 import { randomBytes } from 'node:crypto'
 import type { ConfState, Core, Entry } from '@skep/raft'
-import type { LogStore } from '../log/log.ts'
-import type { DiskDelay } from '../log/slow.ts'
-import { Member } from '../member.ts'
-import type { Identity } from '../membership/bootstrap/decide.ts'
-import { MembershipController } from '../membership/controller.ts'
+import { type BootstrapRecord, bootstrapEntry } from '../../swarm/entries/entry.ts'
+import { clusterIdOf } from '../../swarm/machine/apply.ts'
+import { SwarmMachine } from '../../swarm/machine/machine.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
+import { Store } from '../../swarm/table/store.ts'
+import { Control, monotonicMs } from '../../threads/state.ts'
 import { checkAdmission, type Directory, idsOf, REMOVED_MESSAGE } from '../directory/directory.ts'
-import { admitClusterVersion } from '../membership/cluster-version.ts'
 import { admitIncarnation, IncarnationRegistry, type KnownIncarnation } from '../directory/incarnations.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
+import type { DiskDelay } from '../log/disk-delay.ts'
+import type { LogStore } from '../log/log.ts'
+import { Member } from '../member.ts'
+import type { Identity } from '../membership/bootstrap/decide.ts'
+import { admitClusterVersion } from '../membership/cluster-version.ts'
+import { MembershipController } from '../membership/controller.ts'
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../snapshot/streams.ts'
 import type { Frame } from '../transport/frames/frame.ts'
-import { clusterIdOf } from '../../swarm/machine/apply.ts'
-import { type BootstrapRecord, bootstrapEntry } from '../../swarm/entries/entry.ts'
-import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import { SwarmMachine } from '../../swarm/machine/machine.ts'
-import { Store } from '../../swarm/table/store.ts'
-import { Control, monotonicMs } from '../../threads/state.ts'
-import { MAX_OBSERVED_ADDRESSES, MemberReports } from './common/status-report.ts'
+import { applyAuditEvent } from './changes/audit.ts'
 import { type PendingRingBatch, RingFeed } from './changes/feed.ts'
+import { WebSocketRelay } from './changes/websocket-relay.ts'
 import type { ReplicaOptions, ReplicaThreadEvent } from './common/messages.ts'
 import type { Network } from './common/network.ts'
-import { applyAuditEvent } from './changes/audit.ts'
-import { WebSocketRelay } from './changes/relaying.ts'
 import { Roster } from './common/roster.ts'
+import { MAX_OBSERVED_ADDRESSES, MemberReports } from './common/status-report.ts'
 import { viewOf } from './view.ts'
 
 /** Defaults for options that are not set. */
@@ -88,7 +88,10 @@ export type ReplicaComponents = OpenedReplica & {
 }
 
 /** Restores the snapshot and builds the components. */
-export async function createComponents(opened: OpenedReplica, loop: LoopCallbacks): Promise<ReplicaComponents> {
+export async function createComponents(
+  opened: OpenedReplica,
+  loop: LoopCallbacks,
+): Promise<ReplicaComponents> {
   const { options, log, core, identity, directory, network } = opened
   const store = new Store(opened.buffers)
   let wasBootstrapped = false
@@ -140,7 +143,10 @@ export async function createComponents(opened: OpenedReplica, loop: LoopCallback
       leadsByRequest: () => reports.wasTransferTarget(member.term),
       onLeaseReleased: () => loop.received(),
       onLeading: (leads) => {
-        incarnations.onLeadershipChange(leads, (id, nonce) => network?.transport.isConnected(id, nonce) ?? false)
+        incarnations.onLeadershipChange(
+          leads,
+          (id, nonce) => network?.transport.isConnected(id, nonce) ?? false,
+        )
         if (!leads) transfers?.retainOnly(null)
       },
       onConfState: (confState, entry) => configured(parts, confState, entry),
@@ -152,7 +158,18 @@ export async function createComponents(opened: OpenedReplica, loop: LoopCallback
   const control = new Control(options.control)
   const relay = new WebSocketRelay(options.relays, network, { id: identity.memberId, incarnation })
   const parts: ReplicaComponents = {
-    ...{ ...opened, loop, incarnation, keepaliveMs, maxMissedKeepalives, control, store, swarm, members, roster },
+    ...{
+      ...opened,
+      loop,
+      incarnation,
+      keepaliveMs,
+      maxMissedKeepalives,
+      control,
+      store,
+      swarm,
+      members,
+      roster,
+    },
     ...{ feed, member, controller, reports, incarnations, transfers, relay, isBootstrapped },
   }
   if (network !== null) connect(parts, network)
@@ -173,7 +190,8 @@ const newFeed = (
     now: monotonicMs,
     timeMs: () => swarm.timeMs,
     lastBatch: (from) => swarm.lastBatch(from),
-    pendingBootstrapEntry: () => (isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord)),
+    pendingBootstrapEntry: () =>
+      isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord),
   })
 
 /** Creates the incarnation registry from this incarnation and the other members' persisted ones. */
@@ -219,10 +237,14 @@ const newRoster = (
   })
 
 /** Returns the cluster version that this replica agrees to upgrade to, or 0 until it has run long enough. */
-const agreedClusterVersion = ({ raiseClusterVersionAfterMs = RAISE_CLUSTER_VERSION_AFTER_MS }: ReplicaOptions): number =>
-  performance.now() >= raiseClusterVersionAfterMs ? MAX_CLUSTER_VERSION : 0
+const agreedClusterVersion = ({
+  raiseClusterVersionAfterMs = RAISE_CLUSTER_VERSION_AFTER_MS,
+}: ReplicaOptions): number => (performance.now() >= raiseClusterVersionAfterMs ? MAX_CLUSTER_VERSION : 0)
 
-const newMembershipController = ({ identity }: OpenedReplica, parts: () => ReplicaComponents): MembershipController =>
+const newMembershipController = (
+  { identity }: OpenedReplica,
+  parts: () => ReplicaComponents,
+): MembershipController =>
   new MembershipController({
     identity,
     view: () => viewOf(parts()),
@@ -289,7 +311,8 @@ function connect(parts: ReplicaComponents, network: Network): void {
     },
     refused: (_id, rejection) => {
       if (rejection.code === 'removed member') loop.removed(REMOVED_MESSAGE)
-      if (rejection.code === 'older life' || rejection.code === 'doubled') loop.incarnationRejected(rejection.message)
+      if (rejection.code === 'older life' || rejection.code === 'doubled')
+        loop.incarnationRejected(rejection.message)
       if (rejection.final === true) loop.wake(() => member.rejectIncarnation(rejection.message))
     },
     stream: (begin) => transfers!.stream(begin),

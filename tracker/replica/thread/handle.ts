@@ -3,15 +3,15 @@
 
 import { Worker } from 'node:worker_threads'
 import { COPY, INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
+import { filledParts } from '../../swarm/snapshot/snapshot.ts'
+import type { StoreBuffers } from '../../swarm/table/layout.ts'
+import { Store } from '../../swarm/table/store.ts'
+import { Control } from '../../threads/state.ts'
 import type { Outcome } from '../batches/proposals.ts'
 import type { MembershipReply } from '../membership/controller.ts'
 import type { MembershipRequest } from '../membership/requests.ts'
 import type { Pem } from '../transport/auth/certificates.ts'
 import type { Fault } from '../transport/frames/types.ts'
-import type { StoreBuffers } from '../../swarm/table/layout.ts'
-import { filledParts } from '../../swarm/snapshot/snapshot.ts'
-import { Store } from '../../swarm/table/store.ts'
-import { Control } from '../../threads/state.ts'
 import type {
   FailureKind,
   LocalFault,
@@ -168,7 +168,7 @@ export const openReplica = ({
     fault: (member, fault) => send({ kind: 'fault', member, fault }),
     injectLocalFault: (fault) => {
       control.resume()
-      return send({ kind: 'own fault', fault })
+      return send({ kind: 'localFault', fault })
     },
     drain: (on) => send({ kind: 'drain', on }),
     backup: () => streamBackup(send),
@@ -183,7 +183,10 @@ export const openReplica = ({
   })
   const stopEarly = (): void => worker.postMessage({ kind: 'stop', number: 0, purge: false })
   const fail = (error: ReplicaFailed): void => {
-    failure ??= signal?.aborted === true ? new ReplicaFailed('stopped', 'the replica was stopped during startup') : error
+    failure ??=
+      signal?.aborted === true
+        ? new ReplicaFailed('stopped', 'the replica was stopped during startup')
+        : error
     for (const { reject } of pending.values()) reject(failure)
     pending.clear()
     opened.reject(failure)
@@ -203,7 +206,9 @@ export const openReplica = ({
   })
   signal?.addEventListener('abort', stopEarly)
   keys?.subscribe((now) => worker.postMessage({ kind: 'keys', number: 0, keys: now }))
-  seedAddresses?.subscribe((now) => worker.postMessage({ kind: 'seedAddresses', number: 0, seedAddresses: now }))
+  seedAddresses?.subscribe((now) =>
+    worker.postMessage({ kind: 'seedAddresses', number: 0, seedAddresses: now }),
+  )
   certificates?.subscribe((now) => worker.postMessage({ kind: 'certificates', number: 0, pem: now }))
   worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
   worker.on('exit', (code) => {

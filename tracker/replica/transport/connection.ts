@@ -38,7 +38,11 @@ export type ConnectionEvents = {
   readonly closed: (reason: string) => void
 }
 
-type Waiter = { readonly waitUntilBelow: number; readonly resolve: () => void; readonly reject: (e: Error) => void }
+type Waiter = {
+  readonly thresholdBytes: number
+  readonly resolve: () => void
+  readonly reject: (e: Error) => void
+}
 
 export class FramedConnection {
   readonly socket: Socket
@@ -59,7 +63,13 @@ export class FramedConnection {
   private paused = false
   private reason = ''
 
-  constructor(socket: Socket, limitBytes: number, counters: Counters, now: () => number, events: ConnectionEvents) {
+  constructor(
+    socket: Socket,
+    limitBytes: number,
+    counters: Counters,
+    now: () => number,
+    events: ConnectionEvents,
+  ) {
     this.socket = socket
     this.counters = counters
     this.now = now
@@ -112,7 +122,7 @@ export class FramedConnection {
   waitUntilBelow(bytes: number): Promise<void> {
     if (!this.open) return Promise.reject(new Error(this.reason))
     if (this.queuedBytes < bytes) return Promise.resolve()
-    return new Promise((resolve, reject) => this.waiters.push({ waitUntilBelow: bytes, resolve, reject }))
+    return new Promise((resolve, reject) => this.waiters.push({ thresholdBytes: bytes, resolve, reject }))
   }
 
   /** Closes the connection and discards queued frames. */
@@ -143,7 +153,7 @@ export class FramedConnection {
       if (!this.open) return
       this.flush()
       for (let i = this.waiters.length - 1; i >= 0; i--)
-        if (this.queuedBytes < this.waiters[i]!.waitUntilBelow) this.waiters.splice(i, 1)[0]!.resolve()
+        if (this.queuedBytes < this.waiters[i]!.thresholdBytes) this.waiters.splice(i, 1)[0]!.resolve()
     })
   }
 

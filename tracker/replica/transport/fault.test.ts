@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
-import { message, type TestMember, withMembers } from './frames/types.case.ts'
+import { message, type TestMember, withMembers } from './tcp.case.ts'
 
 const cut = (m: TestMember, member: number, auth: 'in' | 'out' | 'both', ms: number): void => {
   assert.equal(m.transport.setFault(member, { cut: auth, untilMs: performance.now() + ms }), true)

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { MSG_HEARTBEAT } from '@skep/raft/message.ts'
-import { each, message, type TestMember, withMembers } from './frames/types.case.ts'
 import type { StreamSink } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
+import { each, message, type TestMember, withMembers } from './tcp.case.ts'
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 

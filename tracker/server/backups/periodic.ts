@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import { showMilliseconds } from '@skep/cli/options/values.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import { writeBackup } from '../../replica/snapshot/export.ts'
+import { writeBackup } from '../../replica/snapshot/backup-file.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 
 /** Maximum delay before retrying a failed backup. */

@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { clusterCa, foreignCa, replicaPem } from '../../replica/thread/papers.case.ts'
+import { clusterCa, foreignCa, replicaPem } from '../../replica/transport/auth/certificates.case.ts'
 import { announce, ctl, folder, get, LOCAL, type Skep, skep } from './process.case.ts'
 
 type Status = {
@@ -42,7 +42,10 @@ function replicas(t: TestContext) {
       ...['--replica-host=127.0.0.1', `--replica-port=${port}`, `--network-key-file=${key}`],
       ...[...by, '--replica-tls=required', `--replica-tls-port=${port + 1}`, ...more],
     ])
-  const lifecycleRequested = (control: unknown): string[] => [`--control-port=${control}`, `--network-key-file=${key}`]
+  const lifecycleRequested = (control: unknown): string[] => [
+    `--control-port=${control}`,
+    `--network-key-file=${key}`,
+  ]
   /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
   const until = async (control: unknown, is: (status: Status) => boolean): Promise<Status> => {
     for (;;) {
@@ -67,7 +70,8 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   // Announces at either replica must reach both, and also a new member through a snapshot.
   for (const [i, { http }] of [a, b].entries())
     assert.match((await get(http, announce(7001 + i))).text, /8:interval/)
-  for (const { control } of [a, b]) assert.equal((await ctl('snapshot', 'take', ...lifecycleRequested(control))).code, 0)
+  for (const { control } of [a, b])
+    assert.equal((await ctl('snapshot', 'take', ...lifecycleRequested(control))).code, 0)
   const third = start('r2', port + 20, [`--join=127.0.0.1:${port}`])
   const c = await third.line(/^answering$/)
   assert.match((await get(c.http, announce(7003))).text, /8:completei3e/)
@@ -81,9 +85,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   const by = tls('r3', replicaPem('r3', foreignCa))
   const outsider = start('r3', port + 5, [`--join=127.0.0.1:${port}`], by)
   const waits = await outsider.line(/^waiting: /)
-  const its = await until(waits.control, (s) =>
-    /is not in --replica-tls-ca/.test(s.bootstrapPendingReason),
-  )
+  const its = await until(waits.control, (s) => /is not in --replica-tls-ca/.test(s.bootstrapPendingReason))
   assert.match(its.bootstrapPendingReason, /the certificate for r0 is signed by a CA that is not in/)
   const rejected = await until(a.control, (s) => s.raft!.refusedDials.length > 0)
   assert.match(

@@ -1,5 +1,6 @@
 // Maps the bearer token of a gRPC/Connect API call to a permission: anonymous, read (list swarms) or write
-// (change published torrents). Invalid tokens are rate-limited per address (see wrong-tokens.ts).
+// (change published torrents). Invalid tokens are rate-limited per address (see
+// admin/auth/token-rate-limit.ts).
 
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { hasRole } from '../../admin/auth/roles.ts'

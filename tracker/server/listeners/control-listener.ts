@@ -40,7 +40,7 @@ export type RunningMember = MemberOperations & {
 
 type WatchedResource = {
   readonly error: string
-  /** Returns all warnings about the file, including `fault`. */
+  /** Returns all warnings about the file, including `error`. */
   warnings?(): string[]
   stop(): void
 }
@@ -99,8 +99,8 @@ class ControlListener implements ControlledReplica {
   }
 
   /**
-   * Enters standby after the member has stopped. Tokens that were valid at that time stay valid. `fault` is
-   * the error of a failed start, or ''.
+   * Enters standby after the member has stopped. Tokens that were valid at that time stay valid. `startError`
+   * is the error of a failed start, or ''.
    */
   enterStandby(startError: string): void {
     const { runningMember: member } = this

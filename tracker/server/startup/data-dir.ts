@@ -1,11 +1,11 @@
 // Prepares the data directory at startup: restricts its permissions, loads the network key and collects
-// warnings about weak keys. The checks are in keys/folder.ts and keys/network-key.ts.
+// warnings about weak keys. The checks are in keys/data-dir.ts and keys/network-key.ts.
 
 import type { Logger } from '@skep/cli/log.ts'
-import type { TrackerConfig } from '../../config/types.ts'
 import { prepareDataDir } from '../../admin/keys/data-dir.ts'
-import { type NetworkKey, openNetworkKey, WatchedKeys } from '../../admin/keys/network-key.ts'
 import { keyWarnings } from '../../admin/keys/key-warnings.ts'
+import { type NetworkKey, openNetworkKey, WatchedKeys } from '../../admin/keys/network-key.ts'
+import type { TrackerConfig } from '../../config/types.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
 
 type OpenDataDir = NetworkKey & {
@@ -16,7 +16,7 @@ type OpenDataDir = NetworkKey & {
 }
 
 /**
- * Opens the data directory and the network key. Rejects with FolderError or NetworkKeyError, or with
+ * Opens the data directory and the network key. Rejects with DataDirError or NetworkKeyError, or with
  * ReplicaFailed if `signal` aborts first.
  */
 export async function openDataDir(
@@ -25,7 +25,8 @@ export async function openDataDir(
   signal: AbortSignal,
 ): Promise<OpenDataDir> {
   const fixedFiles = prepareDataDir(dataDir)
-  if (fixedFiles > 0) log.info({ files: fixedFiles }, `${dataDir} was accessible to other users; restricted it to its owner`)
+  if (fixedFiles > 0)
+    log.info({ files: fixedFiles }, `${dataDir} was accessible to other users; restricted it to its owner`)
   const key = await openNetworkKey(dataDir, networkKeyFile, signal)
   if (key.keys.length === 0) throw new ReplicaFailed('stopped', 'stopped during startup')
   const watchedFiles = new WatchedKeys(key)

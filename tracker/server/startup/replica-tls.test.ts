@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { clusterCa, foreignCa, replicaPem } from '../../replica/thread/papers.case.ts'
+import { clusterCa, foreignCa, replicaPem } from '../../replica/transport/auth/certificates.case.ts'
 import { replicaCertificateError } from './replica-tls.ts'
 
 test('a certificate must name the replica and be signed by a CA that the replica trusts', () => {

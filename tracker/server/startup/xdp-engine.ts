@@ -1,5 +1,5 @@
 // Sets up `--udp-engine xdp` at the very start of the process, and then drops the capabilities that this
-// needs (udp/xdp/rights.ts). If it fails, the tracker starts with regular sockets.
+// needs (udp/xdp/capabilities.ts). If it fails, the tracker starts with regular sockets.
 
 import { statSync } from 'node:fs'
 import { usersUmask } from '@skep/cli/process-setup.ts'
@@ -31,7 +31,7 @@ export class XdpSetup {
   }
 }
 
-/** Returns the AF_XDP offer, or null if AF_XDP was not requested. May replace this process with exec. */
+/** Returns the AF_XDP setup, or null if AF_XDP was not requested. May replace this process with exec. */
 export async function setUpXdp(
   config: TrackerConfig,
   file: string | null,

@@ -32,7 +32,7 @@ export const startInterval = (limits: IntervalLimits): IntervalState => ({
 
 /**
  * Advances the state by `elapsedSeconds`, given the number of responses in that time. The number of peers is
- * estimated as `rate` times `heldSeconds`, and the desired interval is that number divided by the target
+ * estimated as `rate` times `assignedSeconds`, and the desired interval is that number divided by the target
  * rate.
  */
 export function nextInterval(

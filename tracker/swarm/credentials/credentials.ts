@@ -1,5 +1,5 @@
 // The replicated credential table: passkeys for standard clients, client keys for agents, and control API
-// tokens. The state machine writes it (issuing.ts, accounting.ts), and any thread can read consistent records
+// tokens. The state machine writes it (issuer.ts, accounting.ts), and any thread can read consistent records
 // through this module. The table holds no secrets. Passkeys and client keys are derived from a record number
 // and the cluster's keys in `control`, and only the SHA-256 of a token is stored.
 //

@@ -4,7 +4,7 @@
 
 import { WINDOW_MS } from '../credentials/connection-id.ts'
 import type { CredentialChange } from '../credentials/credential-entry.ts'
-import { CredentialIssuer } from '../credentials/issuing.ts'
+import { CredentialIssuer } from '../credentials/issuer.ts'
 import {
   ACCESS,
   AUDIT_EVENT,

@@ -2,11 +2,17 @@
 // rebuilt so that the layout does not reveal the hash key. A cluster bootstrapped from a backup gets a new
 // ID, new keys and empty batch numbers.
 
-import { initializeTable } from './apply.ts'
 import { ID_KEY_WORDS } from '../credentials/connection-id.ts'
-import { copyTable, type HashParameters } from './copy.ts'
+import { withoutTokens } from '../credentials/issuer.ts'
 import type { BootstrapRecord } from '../entries/entry.ts'
-import { withoutTokens } from '../credentials/issuing.ts'
+import {
+  openChunk,
+  Restorer,
+  SnapshotDamaged,
+  sealChunk,
+  snapshotLimits,
+  takeSnapshot,
+} from '../snapshot/snapshot.ts'
 import {
   allocate,
   BATCH_MEMBERS,
@@ -17,8 +23,9 @@ import {
   C_ID_KEYS,
   CREDENTIAL_KEY_WORDS,
 } from '../table/layout.ts'
-import { openChunk, Restorer, SnapshotDamaged, sealChunk, snapshotLimits, takeSnapshot } from '../snapshot/snapshot.ts'
 import { bufferNumber, Store } from '../table/store.ts'
+import { initializeTable } from './apply.ts'
+import { copyTable, type HashParameters } from './copy.ts'
 
 const CONTROL = 0
 const CREDENTIALS = bufferNumber('credentials')
@@ -87,7 +94,8 @@ export async function tableOf(chunks: AsyncIterable<Uint8Array>): Promise<Store>
     restorer ??= new Restorer(store)
     restorer.add(chunk)
   }
-  if (store === null || restorer === null) throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
+  if (store === null || restorer === null)
+    throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
   restorer.finish()
   return store
 }
@@ -111,7 +119,7 @@ export function rehashTable(from: Store, secret: HashParameters): Store {
 export type RestoredIdentity = {
   readonly clusterId: string
   /** Derives the new cluster's bootstrap record from the one in the backup. */
-  readonly birth: (original: unknown) => BootstrapRecord
+  readonly convertBootstrapRecord: (original: unknown) => BootstrapRecord
   readonly convertChunks: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
 }
 
@@ -127,7 +135,14 @@ export function newRestoredIdentity(words: Int32Array, level: number): RestoredI
   const hashKey = [words[7]!, words[8]!, words[9]!, words[10]!] as const
   return {
     clusterId,
-    birth: (original) => ({ ...(original as BootstrapRecord), clusterId, idKey, hashSeed, hashKey, level }),
+    convertBootstrapRecord: (original) => ({
+      ...(original as BootstrapRecord),
+      clusterId,
+      idKey,
+      hashSeed,
+      hashKey,
+      level,
+    }),
     convertChunks: (chunks) =>
       reidentifySnapshot(rehashSnapshot(chunks, { level, seed: hashSeed, key: hashKey }), clusterId, idKey),
   }

@@ -3,10 +3,12 @@
 // deleted data. WebSocket peers are not copied, because they belong to this cluster's connections. Neither
 // table may be in use.
 
-import { ALLOW, accessEntries, accessState, changeAccess, DENY } from '../table/access.ts'
 import { Accounting } from '../credentials/accounting.ts'
+import { copyCredentials } from '../credentials/issuer.ts'
+import { countPairs, indexTags } from '../peers/dual-stack.ts'
+import { insertIndex } from '../peers/torrent-index.ts'
+import { ALLOW, accessEntries, accessState, changeAccess, DENY } from '../table/access.ts'
 import type { Family } from '../table/family.ts'
-import { copyCredentials } from '../credentials/issuing.ts'
 import {
   C_ACCESS,
   C_BATCHES,
@@ -38,8 +40,6 @@ import {
 import { changeNetworks, deniedNetworks, networksState } from '../table/networks.ts'
 import { copyPublication } from '../table/publications.ts'
 import type { Store } from '../table/store.ts'
-import { insertIndex } from '../peers/torrent-index.ts'
-import { countPairs, indexTags } from '../peers/dual-stack.ts'
 
 /** The cluster version, hash seed and hash key of the copy. */
 export type HashParameters = {

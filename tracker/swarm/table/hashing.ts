@@ -1,8 +1,8 @@
 // Hash functions of the swarm table, whose keys are chosen by untrusted clients. From cluster version 2 on,
 // this is HalfSipHash-1-3 (Aumasson and Bernstein) with a 128-bit key, so collisions cannot be constructed
 // without the cluster's secret. The length word is omitted, because all inputs of one table have the same
-// length. Cluster version 1 uses the weaker hash of release 0.1.0. tracker/swarm/snapshot/rehash.ts rebuilds the tables when the
-// function changes.
+// length. Cluster version 1 uses the weaker hash of release 0.1.0. tracker/swarm/snapshot/rehash.ts rebuilds
+// the tables when the function changes.
 
 import { C_BOOTSTRAP, C_CLUSTER_VERSION, C_HASH_KEY } from './layout.ts'
 
@@ -123,8 +123,8 @@ export class Hashing {
 
   /**
    * `mix` unrolled for five words, because every announce starts with it and V8 needs more instructions for a
-   * loop. tracker/swarm/credentials/connection-id.ts has a similar copy, and tracker/swarm/hashing-words.test.ts checks all of them against a
-   * reference.
+   * loop. tracker/swarm/credentials/connection-id.ts has a similar copy, and
+   * tracker/swarm/table/siphash.test.ts checks all of them against a reference.
    */
   // biome-ignore format: a round is four lines, for eyes that compare them
   private hashFiveWords(words: Int32Array, at: number): number {

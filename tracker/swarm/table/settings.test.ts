@@ -3,11 +3,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { type AccessOperation, ALLOW, accessEntries, accessState, allowed, DENY } from './access.ts'
-import { addressClass4, addressClass6, BOGON, PRIVATE, PUBLIC } from './address.ts'
-import { Announcer, CHANGE, DENIED, NONE } from '../queries/announce.ts'
-import { EntryApplier, clusterIdOf, MAX_STEP_MS } from '../machine/apply.ts'
-import { LEAVE, PUT, SEEDER } from './change.ts'
 import { ConnectionIds, WINDOW_MS } from '../credentials/connection-id.ts'
 import {
   accessEntry,
@@ -19,6 +14,11 @@ import {
   readBootstrapRecord,
   settingsEntry,
 } from '../entries/entry.ts'
+import { clusterIdOf, EntryApplier, MAX_STEP_MS } from '../machine/apply.ts'
+import { Announcer, CHANGE, DENIED, NONE } from '../queries/announce.ts'
+import { type AccessOperation, ALLOW, accessEntries, accessState, allowed, DENY } from './access.ts'
+import { addressClass4, addressClass6, BOGON, PRIVATE, PUBLIC } from './address.ts'
+import { LEAVE, PUT, SEEDER } from './change.ts'
 import { allocate, limitsFor } from './layout.ts'
 import { DEFAULT_SETTINGS, validateSettings } from './settings.ts'
 import { Store } from './store.ts'
@@ -44,7 +44,7 @@ function setUp() {
     level: 1,
   }
   apply.apply(bootstrapEntry(bootstrapRecord))
-  return { store, apply, parts, batches, birth: bootstrapRecord }
+  return { store, apply, parts, batches, bootstrapRecord }
 }
 
 const hashWords = (n: number): Int32Array => Int32Array.from([n, n + 1, n + 2, n + 3, n + 4])
@@ -77,11 +77,11 @@ function batch(number: number, changes: Int32Array[], timeMs = 0, incarnation = 
 
 test('applies only the first bootstrap record', () => {
   const w = setUp()
-  assert.equal(clusterIdOf(w.store), w.birth.clusterId)
-  assert.deepEqual(readBootstrapRecord(bootstrapEntry(w.birth)), w.birth)
+  assert.equal(clusterIdOf(w.store), w.bootstrapRecord.clusterId)
+  assert.deepEqual(readBootstrapRecord(bootstrapEntry(w.bootstrapRecord)), w.bootstrapRecord)
   assert.equal(readBootstrapRecord(batch(1, [])), null)
-  w.apply.apply(bootstrapEntry({ ...w.birth, clusterId: '0'.repeat(32) }))
-  assert.equal(clusterIdOf(w.store), w.birth.clusterId)
+  w.apply.apply(bootstrapEntry({ ...w.bootstrapRecord, clusterId: '0'.repeat(32) }))
+  assert.equal(clusterIdOf(w.store), w.bootstrapRecord.clusterId)
 })
 
 test('updates settings individually and ignores an invalid update', () => {
@@ -104,7 +104,10 @@ test('applies newer settings only from the cluster version that supports them', 
   w.apply.apply(clusterVersionEntry(3, [1, 2, 3, 4]))
   w.apply.apply(change)
   assert.deepEqual([w.store.settings.publish, w.store.settings.lsd], ['token', true])
-  assert.match(validateSettings({ ...DEFAULT_SETTINGS, publish: 'all' as 'token' })!, /anyone, token or nobody/)
+  assert.match(
+    validateSettings({ ...DEFAULT_SETTINGS, publish: 'all' as 'token' })!,
+    /anyone, token or nobody/,
+  )
 })
 
 test("applies only a member's next batch and ignores duplicates, gaps and old incarnations", () => {

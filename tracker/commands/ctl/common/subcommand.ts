@@ -5,10 +5,15 @@ import { Code, ConnectError } from '@connectrpc/connect'
 import type { Command } from '@skep/cli/command.ts'
 import { complain } from '@skep/cli/errors.ts'
 import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import type { ConfigKey } from '../../../config/types.ts'
-import { type Configured, configOf } from '../../../config/table.ts'
-import { controlToken, NetworkKeyError, networkKeyPath, readNetworkKeys } from '../../../admin/keys/network-key.ts'
+import {
+  controlToken,
+  NetworkKeyError,
+  networkKeyPath,
+  readNetworkKeys,
+} from '../../../admin/keys/network-key.ts'
 import { tokenSourceOf } from '../../../admin/keys/token-file.ts'
+import { type Configured, configOf } from '../../../config/table.ts'
+import type { ConfigKey } from '../../../config/types.ts'
 import { type ClusterClient, clusterClient } from './client.ts'
 import { explainTlsError, secureOptions } from './tls-options.ts'
 
@@ -26,15 +31,15 @@ export type CtlContext = {
   readonly note: (text: string) => void
 }
 
-/** Declaration of a `skep ctl` subcommand. `words` are its positional arguments in commander syntax. */
+/** Declaration of a `skep ctl` subcommand. `positionals` use commander's syntax. */
 export type CtlSubcommand = {
   readonly name: string
   readonly summary: string
-  readonly positionals?: readonly (readonly [syntax: string, text: string, unsaid?: string])[]
+  readonly positionals?: readonly (readonly [syntax: string, text: string, defaultValue?: string])[]
   readonly options?: readonly (readonly [flags: string, text: string])[]
   /** Examples for the help: a command line and what it does. */
   readonly examples?: readonly (readonly [line: string, text: string])[]
-  /** Tracker options that the subcommand reads. Defaults to `KEYS`. */
+  /** Tracker options that the subcommand reads. Defaults to `CONNECTION_KEYS`. */
   readonly keys?: readonly ConfigKey[]
   /** Returns true if the subcommand can run without a network key. */
   readonly offline?: (args: readonly string[]) => boolean
@@ -67,9 +72,14 @@ export async function runSubcommand(
   const note = (text: string): void => complain(text, io.err)
   try {
     const tokens =
-      tokenSource === null ? await tokensOf(keyPath, subcommand.offline?.(args) === true) : [await tokenSource.read()]
+      tokenSource === null
+        ? await tokensOf(keyPath, subcommand.offline?.(args) === true)
+        : [await tokenSource.read()]
     const client = clusterClient(url, tokens, secure)
-    return await subcommand.run({ client, configured, json: options.json === true, options, print, note }, ...args)
+    return await subcommand.run(
+      { client, configured, json: options.json === true, options, print, note },
+      ...args,
+    )
   } catch (error) {
     return reportError(error, url, tokenSource === null ? keyPath : null, io)
   }
@@ -91,7 +101,9 @@ async function tokensOf(path: string, optional: boolean): Promise<readonly strin
 function reportError(error: unknown, url: string, keyPath: string | null, io: CtlIo): number {
   const printError = (text: string): void => complain(text, io.err)
   if (error instanceof NetworkKeyError) {
-    printError(`${error.message}. Set --data-dir to the replica's data directory, or --network-key-file to its key.`)
+    printError(
+      `${error.message}. Set --data-dir to the replica's data directory, or --network-key-file to its key.`,
+    )
     return FAILURE
   }
   if (!(error instanceof ConnectError)) throw error

@@ -1,9 +1,9 @@
 // A FIFO ring that defers the datagrams of heavy senders, so that other clients are served first. The higher
-// a sender's request count ("level"), the less of the ring it may use. When the ring fills, the heaviest
+// a sender's request count (its score), the less of the ring it may use. When the ring fills, the heaviest
 // senders are therefore dropped first, and only as far as necessary.
 //
-// An entry holds the arrival time, the datagram's length, its address, control and route slots (tracker/frontend/udp/socket/slots.ts),
-// and its payload.
+// An entry holds the arrival time, the datagram's length, its address, control and route slots
+// (tracker/frontend/udp/socket/slots.ts), and its payload.
 
 import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
 
@@ -13,7 +13,7 @@ import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
  */
 const WORDS = 1 << 20
 /**
- * Each doubling of a sender's level denies it this many words. At a level of one million, it may use half of
+ * Each doubling of a sender's score denies it this many words. At a score of one million, it may use half of
  * the ring.
  */
 const WORDS_PER_DOUBLING = WORDS / 40
@@ -27,8 +27,8 @@ export class Backlog {
   count = 0
 
   /**
-   * Queues datagram `i` from a sender with the given level, which is at least 1. Returns false if there is no
-   * space for that level.
+   * Queues datagram `i` from a sender with the given score, which is at least 1. Returns false if there is no
+   * space for that score.
    */
   push(inbox: Inbox, i: number, score: number, nowMs: number): boolean {
     if (this.used > WORDS - (32 - Math.clz32(score)) * WORDS_PER_DOUBLING) return false

@@ -3,34 +3,34 @@
 // Reading a datagram costs a fifth of responding to it, so this keeps the shared kernel queue short. While no
 // network is denied and nothing queues, datagrams are only sampled.
 
-import { type RateLimiter, createRateLimiter } from '../../../ratelimit/rate-limiter.ts'
+import { createRateLimiter, type RateLimiter } from '../../../ratelimit/rate-limiter.ts'
 import { SenderCounters } from '../../../ratelimit/senders.ts'
 import { DENIED, RATE_LIMITED, SERVED, TopTalkers } from '../../../ratelimit/top-talkers.ts'
 import { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import type { Backlog } from './backlog.ts'
+import { ANNOUNCE, isEndAnnounce } from '../protocol/constants.ts'
 import { type Counts, DENIED_NETWORK, OVER_BUDGET, SERVED_LAST } from '../socket/counters.ts'
 import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
-import { ANNOUNCE, isEndAnnounce } from '../protocol/constants.ts'
+import type { Backlog } from './backlog.ts'
 
 /**
- * A batch of at least QUEUED datagrams indicates queueing. Senders are then tracked for WATCH_MS
- * milliseconds.
+ * A batch of at least QUEUEING_BATCH_SIZE datagrams indicates queueing. Senders are then tracked for
+ * TRACK_SENDERS_MS milliseconds.
  */
 const QUEUEING_BATCH_SIZE = 16
 const TRACK_SENDERS_MS = 20_000
-/** Interval at which a sender's count ("level") is halved, in milliseconds. */
+/** Interval at which a sender's count (its score) is halved, in milliseconds. */
 const EPOCH_MS = 500
-/** Senders up to this level are served at once. A datagram costs 1, plus 1 per 256 bytes. */
+/** Senders up to this score are served at once. A datagram costs 1, plus 1 per 256 bytes. */
 const MAX_LIGHT_SCORE = 3
 /**
- * Cost of heavy senders' datagrams served per iteration: SHARE if the socket is drained, PRESSED_SHARE if
- * more are queued in it.
+ * Cost of heavy senders' datagrams served per iteration: HEAVY_QUOTA if the socket is drained,
+ * HEAVY_QUOTA_UNDER_LOAD if more are queued in it.
  */
 const HEAVY_QUOTA = 32
 const HEAVY_QUOTA_UNDER_LOAD = 4
 /**
- * Maximum time in the backlog, in milliseconds. Within it, a level above MAX_LIGHT_LEVEL has not decayed to
+ * Maximum time in the backlog, in milliseconds. Within it, a score above MAX_LIGHT_SCORE has not decayed to
  * 0.
  */
 const MAX_WAIT_MS = 2 * EPOCH_MS
@@ -111,8 +111,8 @@ export class SenderFilter {
   }
 
   /**
-   * Defers heavy senders' datagrams. Those within `share` stay in place if the backlog is empty. Returns the
-   * unused share.
+   * Defers heavy senders' datagrams. Those within `quota` stay in place if the backlog is empty. Returns the
+   * unused quota.
    */
   private deferHeavySenders(inbox: Inbox, n: number, backlog: Backlog, quota: number, nowMs: number): number {
     const { lengths } = inbox
@@ -122,7 +122,7 @@ export class SenderFilter {
       const cost = costOf(lengths[i * 16 + 14]!)
       const v6 = this.readAddress(inbox, i)
       const score = this.senders.charge(this.a0, this.a1, v6, cost)
-      // Keep the order: this sender may have a deferred announce that would undo this one, even if its level
+      // Keep the order: this sender may have a deferred announce that would undo this one, even if its score
       // has since decayed.
       const overtakes = score > cost && backlog.count > 0 && isEndAnnounce(inbox, i)
       if (score <= MAX_LIGHT_SCORE && !overtakes) continue

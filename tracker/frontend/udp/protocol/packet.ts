@@ -4,9 +4,11 @@
 // enabled (passkeys.ts).
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
-import { type RateLimiter, RATE_LIMITED_INTERVAL_SECONDS } from '../../../ratelimit/rate-limiter.ts'
-import { Authenticator } from '../../auth/authenticator.ts'
-import { ADMITTED, MISSING_OVER_UDP } from '../../auth/rejections.ts'
+import { RATE_LIMITED_INTERVAL_SECONDS, type RateLimiter } from '../../../ratelimit/rate-limiter.ts'
+import type { ConnectionIds } from '../../../swarm/credentials/connection-id.ts'
+import { PASSKEYS_OFF, PASSKEYS_REQUIRED } from '../../../swarm/credentials/credentials.ts'
+import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
+import { type Announcer, BUSY, DENIED, NONE, REFRESH } from '../../../swarm/queries/announce.ts'
 import {
   addressClass4,
   addressClass6,
@@ -15,15 +17,12 @@ import {
   PRIVATE,
   PUBLIC,
 } from '../../../swarm/table/address.ts'
-import { type Announcer, BUSY, DENIED, NONE, REFRESH } from '../../../swarm/queries/announce.ts'
 import * as change from '../../../swarm/table/change.ts'
-import type { ConnectionIds } from '../../../swarm/credentials/connection-id.ts'
-import { PASSKEYS_OFF, PASSKEYS_REQUIRED } from '../../../swarm/credentials/credentials.ts'
-import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import { APPLIED, REFUSED } from '../../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../../threads/ring.ts'
-import { UdpPrefetcher } from './prefetch.ts'
+import { Authenticator } from '../../auth/authenticator.ts'
+import { ADMITTED, MISSING_OVER_UDP } from '../../auth/rejections.ts'
 import {
   ANNOUNCES,
   BAD_ACTION,
@@ -43,17 +42,18 @@ import {
   PRIVATE_ANNOUNCES,
   REFRESHES_DROPPED,
   REFRESHES_QUEUED,
-  REJECTED_CHANGES,
   REJECTED_ADDRESS,
+  REJECTED_CHANGES,
   REJECTED_PASSKEY,
   SCRAPES,
   TOO_SHORT,
   UNKNOWN_OUTCOMES,
 } from '../socket/counters.ts'
-import { AUTH_ERRORS, UdpPasskeys } from './passkeys.ts'
-import type { PendingCommits } from './pending.ts'
 import { ADDRESS_WORDS, type Inbox, type Outbox } from '../socket/slots.ts'
 import * as bep15 from './constants.ts'
+import { AUTH_ERRORS, UdpPasskeys } from './passkeys.ts'
+import type { PendingCommits } from './pending.ts'
+import { UdpPrefetcher } from './prefetch.ts'
 
 const { COMPLETED, IPV6, LEAVE, PUT, peerTag, SEEDER, STARTED } = change
 const { ANNOUNCE, CONNECT, ERROR, EVENT_COMPLETED, EVENT_STARTED, EVENT_STOPPED } = bep15
@@ -199,7 +199,8 @@ export class PacketHandler {
     const words = inbox.words
     const w = i * inbox.strideWords
     if (length < CONNECT_BYTES) {
-      // A negative length means that tracker/frontend/udp/filter/sender-filter.ts has removed and counted the datagram.
+      // A negative length means that tracker/frontend/udp/filter/sender-filter.ts has removed and counted the
+      // datagram.
       if (length >= 0) this.counts[TOO_SHORT]!++
       return 0
     }
@@ -456,7 +457,7 @@ export class PacketHandler {
   /**
    * Completes a pending request whose outcome has arrived. Writes its response to the outbox's next slot and
    * returns the length, or 0 for no response. Frees the slot, unless the swarm could not be read; it is then
-   * queued in `pending.again` for a retry.
+   * queued in `pending.retrySlots` for a retry.
    */
   completePending(slot: number, outcome: number, outbox: Outbox): number {
     const { pending, counts } = this

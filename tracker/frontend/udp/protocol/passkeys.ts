@@ -3,12 +3,12 @@
 // nothing. BEP 41 does not cover scrapes, so those cannot carry a passkey.
 
 import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
-import type { Authenticator } from '../../auth/authenticator.ts'
-import { AUTH_FAILURE_MESSAGES, MISSING, MISSING_OVER_UDP } from '../../auth/rejections.ts'
-import { PresentedCredential } from '../../auth/presented-credential.ts'
-import { DETAILS, HAS_PASSKEY, WORD_PASSKEY } from '../../../swarm/table/change.ts'
 import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
+import { DETAILS, HAS_PASSKEY, WORD_PASSKEY } from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
+import type { Authenticator } from '../../auth/authenticator.ts'
+import { PresentedCredential } from '../../auth/presented-credential.ts'
+import { AUTH_FAILURE_MESSAGES, MISSING, MISSING_OVER_UDP } from '../../auth/rejections.ts'
 import { type Inbox, RECEIVE_BYTES } from '../socket/slots.ts'
 
 /** BEP 41 option types. */
@@ -32,7 +32,7 @@ export class UdpPasskeys {
     this.authenticator = authenticator
   }
 
-  /** Authenticates the announce in slot `i`. Returns a result code from credentials/refusals.ts. */
+  /** Authenticates the announce in slot `i`. Returns a result code from auth/rejections.ts. */
   authenticate(inbox: Inbox, i: number): number {
     const { bytes, words, strideWords, lengths } = inbox
     const from = i * strideWords * 4

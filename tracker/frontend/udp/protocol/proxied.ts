@@ -4,7 +4,7 @@
 // leader may serve. Drops datagrams from untrusted addresses. Also drops multicast requests without an
 // arrival time, because another member may already have responded to them.
 //
-// The route saved with each datagram (`ways` in tracker/frontend/udp/socket/slots.ts), in words:
+// The route saved with each datagram (`routes` in tracker/frontend/udp/socket/slots.ts), in words:
 //   0-11   the proxy's endpoint
 //   12-15  the address that the client sent to
 //   16     that port, and a flag for responding with an SPP header

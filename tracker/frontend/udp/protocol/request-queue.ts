@@ -54,7 +54,7 @@ export class RequestQueue {
     this.shift(to)
   }
 
-  /** Removes the requests for which `taken` returns true. The others keep their order. */
+  /** Removes the requests for which `shouldRemove` returns true. The others keep their order. */
   removeWhere(shouldRemove: (slot: number) => boolean): void {
     let retained = 0
     for (let n = 0; n < this.count; n++) {

@@ -10,8 +10,8 @@ import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts
 
 export type EventSocket = UdpSocket & {
   /**
-   * Registers `turn`, which is called when datagrams are ready: once the inbox is full, or at the end of the
-   * event loop iteration.
+   * Registers `onReadable`, which is called when datagrams are ready: once the inbox is full, or at the end
+   * of the event loop iteration.
    */
   listen(onReadable: () => void): void
 }

@@ -30,7 +30,7 @@ export const RECEIVE_BYTES = 1500
 export const ENDPOINT_WORDS = 12
 
 /**
- * Words of a route (`ways`): extra data per datagram in an IPv6 inbox or outbox, for datagrams that came
+ * Words of a route (`routes`): extra data per datagram in an IPv6 inbox or outbox, for datagrams that came
  * through a proxy (tracker/frontend/udp/protocol/proxied.ts). A saved endpoint is followed by its route.
  */
 export const ROUTE_WORDS = 20
@@ -86,7 +86,7 @@ export class Inbox {
   declare readonly receiveBytes: number
   declare readonly routeWords: number
   declare readonly routes: Int32Array
-  /** `ways` viewed as float64 values. */
+  /** `routes` viewed as float64 values. */
   declare readonly routeTimes: Float64Array
 
   constructor(

@@ -8,7 +8,7 @@ import type { Duplex } from 'node:stream'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { PresentedCredential } from '../../auth/presented-credential.ts'
 import type { WebCounts } from './counters.ts'
-import type { WebPeer, Client, Origin } from './peer-registry.ts'
+import type { Client, Origin, WebPeer } from './peer-registry.ts'
 
 /** Maximum number of unread bytes per client. Further messages to it are dropped. */
 const MAX_UNREAD_BYTES = 128 * 1024
@@ -66,8 +66,8 @@ export type WebSocketsOptions = {
 }
 
 /**
- * Bytes buffered over all clients. `unread` is output that they have not read, and `unheard` is input that
- * has not been processed.
+ * Bytes buffered over all clients. `unread` is output that they have not read, and `unprocessed` is input
+ * that has not been processed.
  */
 type BufferTotals = { unread: number; unprocessed: number }
 
@@ -136,7 +136,8 @@ export class WebSockets {
     this.stopping = true
     for (const client of this.clients) client.close(GOING_AWAY, reason)
     const until = this.options.now() + CLOSE_TIMEOUT_MS
-    while (this.clients.size > 0 && this.options.now() < until) await new Promise((done) => setTimeout(done, 10))
+    while (this.clients.size > 0 && this.options.now() < until)
+      await new Promise((done) => setTimeout(done, 10))
     for (const client of this.clients) client.terminate()
   }
 }

@@ -57,7 +57,7 @@ export class ConnectedAgents {
 
   /**
    * Registers an agent that has proven ownership of `key`. `send` writes to its connection. An earlier
-   * connection with the same key is presumably dead, and its `replaced` callback is called.
+   * connection with the same key is presumably dead, and its `onReplaced` callback is called.
    */
   register(key: Uint8Array, send: (frame: Uint8Array) => void, onReplaced: () => void): ConnectedAgent {
     const identifier = String.fromCharCode(TARGET.key, ...key)
@@ -103,7 +103,10 @@ export class ConnectedAgent {
   call(first: Uint8Array, caller: Caller): Callee {
     const channel = ++this.last
     if (this.calls.size >= MAX_CALLS_PER_AGENT) {
-      caller.close(CLOSE.busy, `this agent has reached its limit of ${MAX_CALLS_PER_AGENT} web UI connections`)
+      caller.close(
+        CLOSE.busy,
+        `this agent has reached its limit of ${MAX_CALLS_PER_AGENT} web UI connections`,
+      )
       return { deliver() {}, close() {} }
     }
     this.calls.set(channel, caller)
@@ -134,7 +137,8 @@ export class ConnectedAgent {
         return true
       }
       case FRAME.nameplate:
-        this.pairingCode = body.length === NAMEPLATE_LENGTH ? String.fromCharCode(TARGET.nameplate, ...body) : ''
+        this.pairingCode =
+          body.length === NAMEPLATE_LENGTH ? String.fromCharCode(TARGET.nameplate, ...body) : ''
         return body.length === NAMEPLATE_LENGTH || body.length === 0
       default:
         return false

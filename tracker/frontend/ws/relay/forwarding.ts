@@ -3,13 +3,16 @@
 // nothing is buffered for unreachable replicas. The endpoints number their messages, so a lost one ends the
 // call and the web UI reconnects.
 //
-// A message between replicas (threads/relay.ts) consists of MARK, a type byte, the u32 channel number at the
-// web UI's replica, and a body.
+// A message between replicas (threads/relay.ts) consists of RELAY_PREFIX, a type byte, the u32 channel number
+// at the web UI's replica, and a body.
 
 import { decodeEnd, encodeEnd, RELAY_CLOSE } from '@skep/wire/agent/agent-relay.ts'
 import { type Callee, type Caller, type ConnectedAgents, parseCallTarget } from './connections.ts'
 
-/** Prefix that distinguishes these messages from WebTorrent relays, which start with an info_hash. */
+/**
+ * Prefix that distinguishes these messages from WebTorrent relays, which start with an info_hash. It is part
+ * of the protocol between replicas and must not change.
+ */
 const RELAY_PREFIX = Buffer.from('skep: calls of pages', 'latin1')
 const HEAD_BYTES = RELAY_PREFIX.length + 5
 /** Looks up an agent. The body is the agent's identifier and the first message. */
@@ -61,7 +64,12 @@ export class AgentCalls {
       return noAgent
     }
     const channel = ++this.last
-    const outgoing: OutgoingCall = { caller, pendingMembers: new Set(this.reachable), startedMs: nowMs, agentMember: 0 }
+    const outgoing: OutgoingCall = {
+      caller,
+      pendingMembers: new Set(this.reachable),
+      startedMs: nowMs,
+      agentMember: 0,
+    }
     this.outgoing.set(channel, outgoing)
     for (const member of this.reachable) this.sendTo(member, LOOKUP, channel, message)
     return {
@@ -129,7 +137,8 @@ export class AgentCalls {
     }
     if (kind === NOT_FOUND) {
       outgoing.pendingMembers.delete(from)
-      if (outgoing.pendingMembers.size === 0) this.end(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
+      if (outgoing.pendingMembers.size === 0)
+        this.end(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
       return
     }
     outgoing.agentMember = from

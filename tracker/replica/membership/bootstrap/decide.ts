@@ -32,7 +32,10 @@ export type Identity = {
   readonly name: string
   /** The members at bootstrap. Empty for a replica that joined later. */
   readonly initialMembers: readonly InitialMember[]
-  /** The state machine's bootstrap record (capacity, keys, settings), which is opaque to this module. */
+  /**
+   * The state machine's bootstrap record (capacity, keys, settings), which is opaque to this module. Stored
+   * as `birth`.
+   */
   readonly birth: unknown
   /**
    * Absent once the replica is a member and may start. Otherwise:
@@ -107,7 +110,9 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
   if (identity !== null) return stepWithIdentity(input, identity)
   if (initialMembers.length > 0 && !initialMembers.includes(name))
     return fail(`--initial-members does not include this replica ("${name}")`)
-  const clusters = [...probeResults].flatMap(([who, a]) => (a.kind === 'member' ? [{ who, id: a.clusterId }] : []))
+  const clusters = [...probeResults].flatMap(([who, a]) =>
+    a.kind === 'member' ? [{ who, id: a.clusterId }] : [],
+  )
   const first = clusters[0]
   if (first !== undefined) {
     const other = clusters.find((c) => c.id !== first.id)
@@ -135,7 +140,9 @@ const create = ({ name, initialMembers, level: own, probeResults }: BootstrapInp
   const silent = others.filter((n) => (probeResults.get(n)?.kind ?? 'silent') === 'silent')
   if (silent.length > 0)
     return wait(`a new cluster needs every initial member; no response from ${silent.join(', ')}`)
-  const mismatch = others.map((n) => findMismatch(n, initialMembers, probeResults.get(n))).find((f) => f !== null)
+  const mismatch = others
+    .map((n) => findMismatch(n, initialMembers, probeResults.get(n)))
+    .find((f) => f !== null)
   if (mismatch !== undefined) return wait(mismatch)
   const lowest = [...initialMembers, name].sort()[0]!
   // The lowest name creates even if others hold a record that it wrote and lost, because no member has
@@ -195,7 +202,9 @@ const stepWithIdentity = (input: BootstrapInput, identity: Identity): BootstrapS
   if (started.length > 0) return start(identity)
   const creator = creatorOf(identity)
   if (creator !== name)
-    return wait(`"${creator}" will start the cluster once every initial member has stored the bootstrap record`)
+    return wait(
+      `"${creator}" will start the cluster once every initial member has stored the bootstrap record`,
+    )
   const missingRecord = others.filter((n) => {
     const a = probeResults.get(n)
     return !(a?.kind === 'forming' && a.clusterId === identity.clusterId)

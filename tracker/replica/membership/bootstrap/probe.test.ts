@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CLUSTER, KEY, OTHER_KEY, ring, withMembers } from '../../transport/frames/types.case.ts'
+import { CLUSTER, KEY, OTHER_KEY, ring, withMembers } from '../../transport/tcp.case.ts'
 import { queryIdentity, queryReplica, ReplicaQueryFailed } from './probe.ts'
 
 const by = (...keys: string[]) => ({ security: ring(...keys), now: () => performance.now() })

@@ -11,7 +11,7 @@ import { APPLIED, type Outcome, OutcomeRing, REFUSED, UNKNOWN } from '../../../t
 import type { ProducerBuffers } from '../../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../../threads/ring.ts'
 import type { Feed, FeedBatch } from '../../batches/feed.ts'
-import { PUBLISHER, PublicationQueue } from '../common/publishing.ts'
+import { PUBLISHER, PublicationQueue } from '../common/publication-queue.ts'
 import { validateSection } from './batch-section.ts'
 
 /** Maximum size of a batch. */

@@ -4,14 +4,14 @@
 
 import { randomBytes } from 'node:crypto'
 import { describeFileError } from '@skep/cli/errors.ts'
+import type { BootstrapRecord } from '../../../swarm/entries/entry.ts'
+import { newRestoredIdentity } from '../../../swarm/machine/backup-conversion.ts'
+import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
+import type { Limits } from '../../../swarm/table/layout.ts'
 import type { LogStore } from '../../log/log.ts'
 import { memberIdOf } from '../../membership/bootstrap/decide.ts'
 import { BootstrapError, type RestoreStep } from '../../membership/bootstrap/flow.ts'
-import { checkExport, readFilePieces, restoreBackup } from '../../snapshot/export.ts'
-import type { BootstrapRecord } from '../../../swarm/entries/entry.ts'
-import type { Limits } from '../../../swarm/table/layout.ts'
-import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
-import { newRestoredIdentity } from '../../../swarm/machine/backup-conversion.ts'
+import { checkExport, readFilePieces, restoreBackup } from '../../snapshot/backup-file.ts'
 import type { ReplicaOptions } from '../common/messages.ts'
 
 /**
@@ -33,7 +33,14 @@ export function createRestoreStep(
     if (tooLarge !== null) throw new BootstrapError(`--restore-from ${file}: ${tooLarge}`)
     const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
     const memberId = memberIdOf(words[11]!, words[12]!)
-    const own = { log, name, address: cluster?.address ?? '', memberId, pieces, clusterVersion: MAX_CLUSTER_VERSION }
+    const own = {
+      log,
+      name,
+      address: cluster?.address ?? '',
+      memberId,
+      pieces,
+      clusterVersion: MAX_CLUSTER_VERSION,
+    }
     return await restoreBackup({ ...newRestoredIdentity(words, MAX_CLUSTER_VERSION), ...own })
   }
   return { file, begin }

@@ -14,7 +14,7 @@ import type { MembershipRequest } from '../../membership/requests.ts'
 import type { TransferStatus } from '../../snapshot/transfer.ts'
 import type { Pem } from '../../transport/auth/certificates.ts'
 import type { Fault, RejectedConnectionRecord } from '../../transport/frames/types.ts'
-import type { PublishOutcome } from './publishing.ts'
+import type { PublishOutcome } from './publication-queue.ts'
 
 export type ReplicaOptions = {
   readonly dataDir: string
@@ -294,7 +294,7 @@ export type ReplicaCommandBody =
   /** Adds an audit entry to the event log. */
   | { readonly kind: 'note'; readonly detail: string; readonly replicate: boolean }
   | { readonly kind: 'fault'; readonly member: number; readonly fault: Fault | null }
-  | { readonly kind: 'own fault'; readonly fault: LocalFault }
+  | { readonly kind: 'localFault'; readonly fault: LocalFault }
   | { readonly kind: 'drain'; readonly on: boolean }
   | { readonly kind: 'backup' }
   | { readonly kind: 'backupChunk'; readonly id: string }
@@ -315,7 +315,7 @@ export type ReplicaResponses = {
   readonly events: readonly TimelineEvent[]
   readonly note: undefined
   readonly fault: boolean
-  readonly 'own fault': boolean
+  readonly localFault: boolean
   readonly drain: string
   readonly backup: StartedBackup
   readonly backupChunk: Uint8Array | null

@@ -6,11 +6,11 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import { createServer, type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
-import { clusterCa, foreignCa, replicaPem } from '../../thread/papers.case.ts'
+import { CLUSTER, KEY, message, OTHER_KEY, ring, type TestMember, withMembers } from '../tcp.case.ts'
+import { clusterCa, foreignCa, replicaPem } from './certificates.case.ts'
 import { certificateClientOptions, namesMatchMember, type Pem } from './certificates.ts'
 import { pskOf, pskServerOptions } from './psk.ts'
 import { CA_REMOVAL_GRACE_MS, type Certificates, type Credentials, nextRoute, routesTo } from './security.ts'
-import { CLUSTER, KEY, message, OTHER_KEY, ring, type TestMember, withMembers } from '../frames/types.case.ts'
 
 const certified = (pem: Pem | (() => Pem), required = false, key = KEY): { security: Credentials } => {
   const certificates: Certificates = {
@@ -149,7 +149,11 @@ test("the certificate must match the member ID's known name, not the name in the
 test('certificates and CAs rotate without dropping connections, and removing a CA ends its connections', async () => {
   let aheadMs = 0
   const pems = [replicaPem('r1'), replicaPem('r2')]
-  const one = (i: number) => ({ ...certified(() => pems[i]!, true), keepaliveMs: 50, maxMissedKeepalives: 100_000 })
+  const one = (i: number) => ({
+    ...certified(() => pems[i]!, true),
+    keepaliveMs: 50,
+    maxMissedKeepalives: 100_000,
+  })
   const now = () => performance.now() + aheadMs
   await withMembers([{ ...one(0), now }, one(1)], async (a, b) => {
     const connects = [a!.stateOf(2)!.connects, b!.stateOf(1)!.connects] as const

@@ -6,10 +6,11 @@ import { type AddressInfo, connect } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
+import { parseKeyFile, pskClientOptions, pskOf } from './auth/psk.ts'
 import { backoffMs } from './backoff.ts'
 import { HELLO, PING, PONG, RAFT, REJECTED, WELCOME } from './frames/frame.ts'
 import { encodeHello, type Hello } from './frames/frame-body.ts'
-import { pskClientOptions, pskOf, parseKeyFile } from './auth/psk.ts'
+import { APPENDS, CONTROL } from './frames/types.ts'
 import {
   CLUSTER,
   KEY,
@@ -19,8 +20,7 @@ import {
   ring,
   type TestMember,
   withMembers,
-} from './frames/types.case.ts'
-import { APPENDS, CONTROL } from './frames/types.ts'
+} from './tcp.case.ts'
 
 const dials = (a: TestMember, b: TestMember, change = {}): void =>
   a.transport.setPeers([{ ...b.peer, ...change }])
@@ -128,7 +128,10 @@ test('a wrong cluster, a wrong member and a removed member are each rejected wit
     async (a, b) => {
       dials(a!, b!, { id: 7 })
       await a!.until(() => a!.stateOf(7)!.state === 'refused')
-      assert.equal(a!.stateOf(7)!.detail, 'refused: expected member 7 at this address, but found "r2" (member 2)')
+      assert.equal(
+        a!.stateOf(7)!.detail,
+        'refused: expected member 7 at this address, but found "r2" (member 2)',
+      )
       b!.admitted = (hello) => ({ code: 'removed member', message: `member ${hello.from} was removed` })
       dials(a!, b!)
       await a!.until(() => a!.events.at(-1) === 'refused by 2: removed member: member 1 was removed')

@@ -4,11 +4,11 @@
 import assert from 'node:assert/strict'
 import { type AddressInfo, createServer } from 'node:net'
 import { MSG_APP, MSG_APP_RESP, MSG_HEARTBEAT, MSG_VOTE } from '@skep/raft/message.ts'
-import { Echoes } from './echo.ts'
-import { HEADER_BYTES, newStamp, RELAY, WELCOME, writeHeader } from './frame.ts'
-import { NOTICE_REJECTED } from './frame-body.ts'
-import { BATCH_QUEUE_BYTES } from '../peer.ts'
-import { CLUSTER, each, message, TestMember, withMembers } from './types.case.ts'
+import { Echoes } from './frames/echo.ts'
+import { HEADER_BYTES, newStamp, RELAY, WELCOME, writeHeader } from './frames/frame.ts'
+import { NOTICE_REJECTED } from './frames/frame-body.ts'
+import { BATCH_QUEUE_BYTES } from './peer.ts'
+import { CLUSTER, each, message, TestMember, withMembers } from './tcp.case.ts'
 
 each('delivers messages, batches and notices to their recipients, in order per connection', () =>
   withMembers([{}, {}, {}], async (a, b, c) => {

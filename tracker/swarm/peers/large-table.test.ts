@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Announcer, NONE, REFRESH } from './queries/announce.ts'
-import { bootstrappedTable } from './bootstrap.case.ts'
-import { compact, PUT } from './table/change.ts'
-import { C_BUCKET, C_FAMILIES, F_TOP, limitsFor, PAGE } from './table/layout.ts'
+import { bootstrappedTable } from '../bootstrap.case.ts'
+import { Announcer, NONE, REFRESH } from '../queries/announce.ts'
+import { compact, PUT } from '../table/change.ts'
+import { C_BUCKET, C_FAMILIES, F_TOP, limitsFor, PAGE } from '../table/layout.ts'
 
 /** Stores a peer in the given unit and refreshes it one time bucket later. Returns the refresh word. */
 function refreshAt(unit: number, units: number): number {

@@ -2,8 +2,8 @@
 // cannot be sent immediately are dropped.
 
 import type { MessagePort } from 'node:worker_threads'
+import type { OutgoingRelay, RelayEvent } from '../../../threads/relay.ts'
 import { type Frame, RELAY } from '../../transport/frames/frame.ts'
-import type { RelayEvent, OutgoingRelay } from '../../../threads/relay.ts'
 import type { Network } from '../common/network.ts'
 
 export class WebSocketRelay {

@@ -3,6 +3,16 @@
 // and ignored, and the proposer checks the result. To stay deterministic, it uses neither randomness nor the
 // local clock.
 
+import {
+  C_ACCOUNTS,
+  C_CREDENTIAL_KEYS,
+  C_CREDENTIALS,
+  C_PASSKEY_GENERATION,
+  C_REVOKED,
+  CREDENTIAL_WORDS,
+  MAX_CREDENTIALS,
+} from '../table/layout.ts'
+import { bufferNumber, type Store } from '../table/store.ts'
 import { type CredentialChange, fromStoredKind } from './credential-entry.ts'
 import {
   CREDENTIALS_MIN_VERSION,
@@ -21,16 +31,6 @@ import {
   ROLES,
   TOKEN,
 } from './credentials.ts'
-import {
-  C_ACCOUNTS,
-  C_CREDENTIAL_KEYS,
-  C_CREDENTIALS,
-  C_PASSKEY_GENERATION,
-  C_REVOKED,
-  CREDENTIAL_WORDS,
-  MAX_CREDENTIALS,
-} from '../table/layout.ts'
-import { bufferNumber, type Store } from '../table/store.ts'
 
 const TOP = C_CREDENTIALS + 1
 const FREE = C_CREDENTIALS + 2
@@ -155,9 +155,9 @@ export class CredentialIssuer {
 }
 
 /**
- * Copies the credentials into a backup table that has no readers yet (tracker/swarm/machine/copy.ts). Passkeys and client keys keep
- * their numbers and totals, but no secrets are copied. Tokens are left out, so that a backup cannot grant
- * control of a cluster.
+ * Copies the credentials into a backup table that has no readers yet (tracker/swarm/machine/copy.ts).
+ * Passkeys and client keys keep their numbers and totals, but no secrets are copied. Tokens are left out, so
+ * that a backup cannot grant control of a cluster.
  */
 export function copyCredentials(from: Store, to: Store): void {
   const [a, b] = [from.control, to.control]

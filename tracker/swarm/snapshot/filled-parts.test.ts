@@ -3,12 +3,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bootstrappedTable } from './bootstrap.case.ts'
-import { PUT, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './table/change.ts'
-import { mixInto } from './table/hashing.ts'
-import { limitsFor } from './table/layout.ts'
-import { filledParts } from './snapshot/snapshot.ts'
-import { Table } from './peers/table.ts'
+import { bootstrappedTable } from '../bootstrap.case.ts'
+import { Table } from '../peers/table.ts'
+import { PUT, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../table/change.ts'
+import { mixInto } from '../table/hashing.ts'
+import { limitsFor } from '../table/layout.ts'
+import { filledParts } from './snapshot.ts'
 
 const PAGE_BYTES = 4096
 const PEERS = 20_000

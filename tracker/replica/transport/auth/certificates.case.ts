@@ -1,7 +1,7 @@
 // Replica certificates for tests.
 
 import { type CertificateAuthority, createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
-import type { Pem } from '../transport/auth/certificates.ts'
+import type { Pem } from './certificates.ts'
 
 export const clusterCa = createCertificateAuthority('replicas', 30)
 export const foreignCa = createCertificateAuthority('others', 30)

@@ -4,10 +4,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { ConnectionIds, WINDOW_MS } from './credentials/connection-id.ts'
-import { Hashing } from './table/hashing.ts'
-import { allocate, C_CLUSTER_VERSION, C_HASH_KEY, C_ID_KEYS, C_TIME, limitsFor } from './table/layout.ts'
-import { Store } from './table/store.ts'
+import { ConnectionIds, WINDOW_MS } from '../credentials/connection-id.ts'
+import { Hashing } from './hashing.ts'
+import { allocate, C_CLUSTER_VERSION, C_HASH_KEY, C_ID_KEYS, C_TIME, limitsFor } from './layout.ts'
+import { Store } from './store.ts'
 
 const rotate = (x: number, by: number): number => (x << by) | (x >>> (32 - by))
 

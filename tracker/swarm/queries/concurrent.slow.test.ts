@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
-import { BatchWriter, batchEntry, bootstrapEntry } from './entries/entry.ts'
-import { EntryApplier } from './machine/apply.ts'
-import { LEAVE, PUT, SEEDER } from './table/change.ts'
-import { allocate, limitsFor, type StoreBuffers } from './table/layout.ts'
-import { DEFAULT_SETTINGS } from './table/settings.ts'
-import { Store } from './table/store.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
+import { EntryApplier } from '../machine/apply.ts'
+import { LEAVE, PUT, SEEDER } from '../table/change.ts'
+import { allocate, limitsFor, type StoreBuffers } from '../table/layout.ts'
+import { DEFAULT_SETTINGS } from '../table/settings.ts'
+import { Store } from '../table/store.ts'
 
 /**
  * Source of the reader thread. Peer n has address 1.(low byte of n).(high byte of n).0 and port n, so a torn
@@ -16,8 +16,8 @@ import { Store } from './table/store.ts'
  */
 const READER = `
 import { parentPort, workerData } from 'node:worker_threads'
-import { Announcer } from '${new URL('./queries/announce.ts', import.meta.url)}'
-import { Store } from '${new URL('./table/store.ts', import.meta.url)}'
+import { Announcer } from '${new URL('./announce.ts', import.meta.url)}'
+import { Store } from '${new URL('../table/store.ts', import.meta.url)}'
 const store = new Store(workerData.buffers)
 const announcer = new Announcer(store, 11)
 const stop = new Int32Array(workerData.stop)

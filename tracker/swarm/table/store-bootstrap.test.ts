@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { EntryApplier } from './machine/apply.ts'
-import { bootstrapEntry } from './entries/entry.ts'
-import { allocate, limitsFor } from './table/layout.ts'
-import { DEFAULT_SETTINGS } from './table/settings.ts'
-import { Store } from './table/store.ts'
+import { bootstrapEntry } from '../entries/entry.ts'
+import { EntryApplier } from '../machine/apply.ts'
+import { allocate, limitsFor } from './layout.ts'
+import { DEFAULT_SETTINGS } from './settings.ts'
+import { Store } from './store.ts'
 
 test('a view created before bootstrap computes the same hashes as one created after it', () => {
   const limits = limitsFor(16 * 1024 * 1024, false)

@@ -8,7 +8,7 @@ import type { Feed } from './batches/feed.ts'
 import type { BatchForwarder } from './batches/forward.ts'
 import type { LeaderBatcher } from './batches/leader.ts'
 import type { EventLog } from './events.ts'
-import type { DiskHealth } from './leadership/ready-votes.ts'
+import type { DiskHealth } from './leadership/disk-health.ts'
 import type { MemberTransport } from './member-options.ts'
 import { heartbeat, heartbeatResponse, timeoutNow } from './ready-loop/raft-message.ts'
 
@@ -56,7 +56,8 @@ export class DiskStall<T> {
     const { id, diskHealth, events, leading } = this.o
     diskHealth.record(id, this.failing, nowMs)
     const fails = diskHealth.isMajorityFailing(confState, nowMs)
-    if (fails !== this.rejectingChanges) events.add(nowMs, fails ? 'changes rejected' : 'changes accepted', term)
+    if (fails !== this.rejectingChanges)
+      events.add(nowMs, fails ? 'changes rejected' : 'changes accepted', term)
     if (fails || this.rejectingChanges) leading.setRejectingChanges(fails)
     this.rejectingChanges = fails
   }

@@ -29,7 +29,7 @@ import {
   readFilePieces,
   restoreBackup,
   writeBackup,
-} from './export.ts'
+} from './backup-file.ts'
 
 const FROM = '0123456789abcdef0123456789abcdef'
 const TO = 'fedcba9876543210fedcba9876543210'

@@ -3,13 +3,26 @@
 
 import { connect } from 'node:net'
 import { test } from 'node:test'
-import { replicaPem } from '../../thread/papers.case.ts'
-import { parseKeyFile } from '../auth/psk.ts'
-import type { Security } from '../auth/security.ts'
-import { type TcpOptions, TcpTransport } from '../tcp.ts'
-import { clusterDigest, type Frame, HEADER_BYTES, newStamp, RAFT, type Stamp, writeHeader } from './frame.ts'
-import { decodeBatch, decodeNotice, decodeRejection, type Hello, type Rejection } from './frame-body.ts'
-import { FrameDecoder } from './frame-decoder.ts'
+import { replicaPem } from './auth/certificates.case.ts'
+import { parseKeyFile } from './auth/psk.ts'
+import type { Security } from './auth/security.ts'
+import {
+  clusterDigest,
+  type Frame,
+  HEADER_BYTES,
+  newStamp,
+  RAFT,
+  type Stamp,
+  writeHeader,
+} from './frames/frame.ts'
+import {
+  decodeBatch,
+  decodeNotice,
+  decodeRejection,
+  type Hello,
+  type Rejection,
+} from './frames/frame-body.ts'
+import { FrameDecoder } from './frames/frame-decoder.ts'
 import {
   type Address,
   CHANNEL_NAMES,
@@ -19,7 +32,8 @@ import {
   type Receiver,
   type StreamBegin,
   type StreamSink,
-} from './types.ts'
+} from './frames/types.ts'
+import { type TcpOptions, TcpTransport } from './tcp.ts'
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef'
 export const KEY = 'a network key that is long enough, first'

@@ -9,11 +9,11 @@ import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { open, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { directoryOf } from '../directory/directory.ts'
+import { decodeDirectory, encodeDirectory } from '../directory/members-machine.ts'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
 import { CHUNK_LIMIT_BYTES } from '../log/snapshot.ts'
 import { encodeIdentity, type Identity } from '../membership/bootstrap/decide.ts'
-import { directoryOf } from '../directory/directory.ts'
-import { decodeDirectory, encodeDirectory } from '../directory/members-machine.ts'
 
 const MAGIC = Buffer.from('SKEPSNAP')
 const VERSION = 1
@@ -51,7 +51,10 @@ export async function* encodeBackup(
   strip: (chunk: Uint8Array) => Uint8Array,
 ): AsyncGenerator<Uint8Array> {
   const { index, term, bytes } = record
-  yield* backupWithChecksum({ clusterId, index, term, bytes, birth: bootstrapRecord }, strippedChunks(log, record, strip))
+  yield* backupWithChecksum(
+    { clusterId, index, term, bytes, birth: bootstrapRecord },
+    strippedChunks(log, record, strip),
+  )
 }
 
 async function* strippedChunks(
@@ -147,17 +150,25 @@ async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Backu
     return taken
   }
   const head = await takeHashed(MAGIC.length + 8, 'its signature')
-  if (!head.subarray(0, MAGIC.length).equals(MAGIC)) throw new BackupDamaged('the file does not start with the backup signature')
+  if (!head.subarray(0, MAGIC.length).equals(MAGIC))
+    throw new BackupDamaged('the file does not start with the backup signature')
   const version = head.readUInt32LE(MAGIC.length)
-  if (version !== VERSION) throw new BackupDamaged(`the file has format version ${version}, but this release reads version ${VERSION}`)
+  if (version !== VERSION)
+    throw new BackupDamaged(
+      `the file has format version ${version}, but this release reads version ${VERSION}`,
+    )
   const length = head.readUInt32LE(MAGIC.length + 4)
-  if (length > MAX_HEADER_BYTES) throw new BackupDamaged(`the header length of ${length} bytes exceeds the maximum of ${MAX_HEADER_BYTES} bytes`)
+  if (length > MAX_HEADER_BYTES)
+    throw new BackupDamaged(
+      `the header length of ${length} bytes exceeds the maximum of ${MAX_HEADER_BYTES} bytes`,
+    )
   const header = parseHeader(await takeHashed(length, 'its header'))
   yield header
   for (let chunk = 0; ; chunk++) {
     const bytes = (await takeHashed(4, `chunk ${chunk}`)).readUInt32LE()
     if (bytes === 0) break
-    if (bytes > CHUNK_LIMIT_BYTES) throw new BackupDamaged(`chunk ${chunk} has an invalid length of ${bytes} bytes`)
+    if (bytes > CHUNK_LIMIT_BYTES)
+      throw new BackupDamaged(`chunk ${chunk} has an invalid length of ${bytes} bytes`)
     yield await takeHashed(bytes, `chunk ${chunk}`)
   }
   const expected = await take(SHA_BYTES, 'its checksum')
@@ -168,7 +179,13 @@ async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Backu
 
 const parseHeader = (bytes: Buffer): BackupHeader => {
   try {
-    const { clusterId, index, term, bytes: size, birth: bootstrapRecord } = JSON.parse(bytes.toString()) as BackupHeader
+    const {
+      clusterId,
+      index,
+      term,
+      bytes: size,
+      birth: bootstrapRecord,
+    } = JSON.parse(bytes.toString()) as BackupHeader
     const numbers = [index, term, size].every((n) => Number.isSafeInteger(n) && n >= 0)
     if (typeof clusterId === 'string' && numbers && index > 0)
       return { clusterId, index, term, bytes: size, birth: bootstrapRecord }
@@ -190,7 +207,7 @@ export type RestoreOptions = {
   readonly clusterId: string
   readonly memberId: number
   /** Derives the new cluster's bootstrap record, with new keys, from the one in the header. */
-  readonly birth: (bootstrapRecord: unknown) => unknown
+  readonly convertBootstrapRecord: (bootstrapRecord: unknown) => unknown
   /** Rewrites the state machine's chunks for the new cluster. */
   readonly convertChunks: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
   /** Initial version of the new cluster. */
@@ -217,7 +234,7 @@ export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
     memberId,
     name,
     initialMembers: [{ name, id: memberId, ...(address === '' ? {} : { address }) }],
-    birth: o.birth(header.birth),
+    birth: o.convertBootstrapRecord(header.birth),
   }
   await log.setIdentity(encodeIdentity({ ...identity, phase: 'restoring' }))
   const confState = {
@@ -263,7 +280,10 @@ export async function* rewriteBackup(
   const items = itemsOf(pieces)
   const first = await items.next()
   if (first.done === true || first.value instanceof Uint8Array) throw new BackupDamaged('the file is empty')
-  yield* backupWithChecksum({ ...first.value, birth: bootstrapRecord(first.value.birth) }, convertChunks(chunksOf(items)))
+  yield* backupWithChecksum(
+    { ...first.value, birth: bootstrapRecord(first.value.birth) },
+    convertChunks(chunksOf(items)),
+  )
 }
 
 const isRestoring = (identity: Uint8Array): boolean =>

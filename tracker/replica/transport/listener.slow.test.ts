@@ -7,10 +7,10 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { Random } from '@skep/testing/sim/random.ts'
-import { foreignCa, replicaPem } from '../thread/papers.case.ts'
+import { foreignCa, replicaPem } from './auth/certificates.case.ts'
 import { certificateClientOptions } from './auth/certificates.ts'
-import { pskClientOptions, pskOf, parseKeyFile } from './auth/psk.ts'
-import { KEY, OTHER_KEY, ring, type TestMember, withMembers } from './frames/types.case.ts'
+import { parseKeyFile, pskClientOptions, pskOf } from './auth/psk.ts'
+import { KEY, OTHER_KEY, ring, type TestMember, withMembers } from './tcp.case.ts'
 
 /** Keeps a fixed number of connections open from `localAddress`, reopening each one that is closed. */
 function flood(port: number, localAddress: string, count: number) {
@@ -39,7 +39,13 @@ function flood(port: number, localAddress: string, count: number) {
 }
 
 const restarted = {
-  self: { clusterId: '0123456789abcdef0123456789abcdef', id: 2, name: 'r2', maxClusterVersion: 1, incarnation: 2 },
+  self: {
+    clusterId: '0123456789abcdef0123456789abcdef',
+    id: 2,
+    name: 'r2',
+    maxClusterVersion: 1,
+    incarnation: 2,
+  },
 }
 
 test('600 idle connections do not lock out a restarted member', { timeout: 60_000 }, () =>

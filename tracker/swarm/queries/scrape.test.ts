@@ -3,11 +3,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Announcer } from './queries/announce.ts'
-import { bootstrappedTable } from './bootstrap.case.ts'
-import { COMPLETED, compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './table/change.ts'
-import { limitsFor } from './table/layout.ts'
-import { Store } from './table/store.ts'
+import { bootstrappedTable } from '../bootstrap.case.ts'
+import { COMPLETED, compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../table/change.ts'
+import { limitsFor } from '../table/layout.ts'
+import { Store } from '../table/store.ts'
+import { Announcer } from './announce.ts'
 
 test('counts a completing peer once in the middle of the write', (t) => {
   const { store, apply } = bootstrappedTable(limitsFor(16 << 20, false))

@@ -3,11 +3,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { EntryApplier } from './machine/apply.ts'
-import { BatchWriter, batchEntry, bootstrapEntry } from './entries/entry.ts'
-import { allocate, C_BATCHES, limitsFor } from './table/layout.ts'
-import { DEFAULT_SETTINGS } from './table/settings.ts'
-import { Store } from './table/store.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
+import { allocate, C_BATCHES, limitsFor } from '../table/layout.ts'
+import { DEFAULT_SETTINGS } from '../table/settings.ts'
+import { Store } from '../table/store.ts'
+import { EntryApplier } from './apply.ts'
 
 const MEMBER = 2 ** 40 + 5
 
