@@ -4,7 +4,6 @@
 import { create, fromBinary, fromJsonString, toBinary } from '@bufbuild/protobuf'
 import { createValidator } from '@bufbuild/protovalidate'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { readHead } from '@skep/tracker/frontend/http/head.ts'
 import { InvalidPageTokenError, Paginator } from '@skep/tracker/frontend/listing/pages.ts'
 import { rowText, SwarmModel } from '@skep/tracker/frontend/listing/world.case.ts'
 import { MAX_CALL_BYTES } from '@skep/tracker/frontend/http/common/messages.ts'
