@@ -14,27 +14,27 @@ import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { serve } from '@skep/cli/probe-server.ts'
 import { ApiError, CONFLICT } from './api/clients.ts'
 import { type OperatorConfig, readConfig } from './config.ts'
-import { type Lists, liveLists } from './controller/access-lists.ts'
+import { type AccessLists, liveAccessLists } from './controller/access-lists.ts'
 import { reconcileBackup } from './controller/backup.ts'
-import { clusterKey, type World } from './controller/context.ts'
-import { makeCertificate } from './controller/issuer.ts'
+import { clusterKey, type ReconcileContext } from './controller/context.ts'
+import { issueCertificate } from './controller/issuer.ts'
 import { controlClients, liveMembers } from './controller/members.ts'
 import { reconcilePolicy } from './controller/policy.ts'
 import { type ReconcileResult, reasonOf, reconcile } from './controller/reconcile.ts'
 import { syncSettings } from './controller/settings.ts'
-import { keyOf, keysToReconcile, partsOf, work } from './controller/workers.ts'
+import { keyOf, keysToReconcile, partsOf, startWorkers } from './controller/workers.ts'
 import { type LiveApi, liveApi } from './kube/api.ts'
 import { type Kube, openKube } from './kube/client.ts'
 import { REAL_CLOCK } from './kube/clock.ts'
 import { elect } from './kube/leader-elector.ts'
 import { newQueue, type Queue } from './kube/queue.ts'
-import { SILENT_MS } from './kube/watch.ts'
+import { STALE_AFTER_MS } from './kube/watch.ts'
 import { type Metrics, newMetrics } from './metrics.ts'
 
 /** Grace period for running reconciles after a stop signal. */
 const STOP_MS = 10_000
 /** Liveness fails if a watch has neither received data nor retried for this long. */
-const STUCK_MS = 2 * SILENT_MS
+const STUCK_MS = 2 * STALE_AFTER_MS
 
 export async function operatorCommand(args: string[]): Promise<number> {
   const job = args[0] === undefined ? undefined : JOBS[args[0]]
@@ -74,13 +74,13 @@ async function operate(config: OperatorConfig): Promise<number> {
     return UNAVAILABLE
   }
   const queue = newQueue()
-  const marks = new Map<string, string>()
+  const fingerprints = new Map<string, string>()
   let wake = (): void => {}
   const api = liveApi(kube, REAL_CLOCK, {
     namespaces: config.namespaces,
     instance: hostname(),
     onChange(kind, change) {
-      for (const key of keysToReconcile(kind, change, marks)) queue.add(key, REAL_CLOCK.nowMs())
+      for (const key of keysToReconcile(kind, change, fingerprints)) queue.add(key, REAL_CLOCK.nowMs())
       wake()
     },
     onError: (message) => log.warn({ reason: message }, 'watch failed, restarting'),
@@ -92,31 +92,31 @@ async function operate(config: OperatorConfig): Promise<number> {
   log.info({ version: ownVersion(), server: kube.server, namespaces }, 'started')
 
   const watching = api.run(stop.signal)
-  await Promise.race([api.whenFilled, once(stop.signal, 'abort')])
-  const { world, lists } = newWorld(api, config.imageRepository)
-  const begin = (): Promise<void> => {
-    metrics.leading(true)
-    const working = work(
+  await Promise.race([api.whenSynced, once(stop.signal, 'abort')])
+  const { context, lists } = newContext(api, config.imageRepository)
+  const startReconciling = (): Promise<void> => {
+    metrics.setLeader(true)
+    const working = startWorkers(
       queue,
       config.workers,
       REAL_CLOCK,
       stop.signal,
-      reconcilerOf(world, lists, metrics, log),
+      reconcilerOf(context, lists, metrics, log),
       (key, error, ms) =>
         log[isConflict(error) ? 'debug' : 'warn'](
           { resource: key, reason: reasonOf(error), retry_ms: Math.round(ms) },
           'reconcile failed',
         ),
     )
-    wake = working.wake
-    resync(api, queue, config, stop.signal, working.wake)
+    wake = working.notify
+    resync(api, queue, config, stop.signal, working.notify)
     return working.ended
   }
   const code = config.leaderElect
-    ? await whileLeading(kube, config, stop, log, begin)
-    : await runWithoutElection(begin)
+    ? await whileLeading(kube, config, stop, log, startReconciling)
+    : await runWithoutElection(startReconciling)
   stop.abort()
-  metrics.leading(false)
+  metrics.setLeader(false)
   // After losing the Lease, exit immediately without waiting.
   if (code === OK) await Promise.race([watching, sleep(STOP_MS)])
   server?.close()
@@ -124,8 +124,8 @@ async function operate(config: OperatorConfig): Promise<number> {
   return code
 }
 
-const runWithoutElection = async (begin: () => Promise<void>): Promise<number> => {
-  await begin()
+const runWithoutElection = async (startReconciling: () => Promise<void>): Promise<number> => {
+  await startReconciling()
   return OK
 }
 
@@ -138,7 +138,7 @@ const whileLeading = async (
   config: OperatorConfig,
   stop: AbortController,
   log: Logger,
-  begin: () => Promise<void>,
+  startReconciling: () => Promise<void>,
 ): Promise<number> => {
   const namespace = config.leaseNamespace === '' ? kube.namespace : config.leaseNamespace
   const identity = `${hostname()}_${randomBytes(4).toString('hex')}`
@@ -149,66 +149,66 @@ const whileLeading = async (
     Promise.race([working ?? Promise.resolve(), sleep(STOP_MS)]).then(() => released.abort())
   })
   const election = { namespace, lease: config.lease, identity }
-  const end = await elect(kube, election, REAL_CLOCK, released.signal, (ours, holder) => {
+  const end = await elect(kube, election, REAL_CLOCK, released.signal, (isLeader, holder) => {
     log.info(
       { holder, lease: config.lease },
-      ours ? 'acquired the leader lease' : 'another operator holds the leader lease',
+      isLeader ? 'acquired the leader lease' : 'another operator holds the leader lease',
     )
-    if (ours) working ??= begin()
+    if (isLeader) working ??= startReconciling()
   })
   if (end === 'stopped') return OK
   log.error({ lease: config.lease }, 'lost the leader lease, exiting')
   return FAILURE
 }
 
-const newWorld = (api: LiveApi, repository: string): { world: World; lists: Lists } => {
-  const memories: World['memories'] = new Map()
-  const nothing = { keys: [], certificates: [] }
-  const clients = controlClients((at) => memories.get(clusterKey(at.namespace, at.cluster)) ?? nothing)
-  const world: World = {
+const newContext = (api: LiveApi, repository: string): { context: ReconcileContext; lists: AccessLists } => {
+  const clusterStates: ReconcileContext['clusterStates'] = new Map()
+  const noSecrets = { keys: [], certificates: [] }
+  const clients = controlClients((at) => clusterStates.get(clusterKey(at.namespace, at.cluster)) ?? noSecrets)
+  const context: ReconcileContext = {
     api,
     members: liveMembers(clients),
     nowMs: () => Date.now(),
-    makeKey: () => randomBytes(32).toString('hex'),
-    makeCertificate,
+    generateKey: () => randomBytes(32).toString('hex'),
+    issueCertificate,
     repository,
     version: ownVersion(),
-    memories,
+    clusterStates,
   }
-  return { world, lists: liveLists(clients) }
+  return { context, lists: liveAccessLists(clients) }
 }
 
 const reconcilerOf =
-  (world: World, lists: Lists, metrics: Metrics, log: Logger) =>
+  (context: ReconcileContext, lists: AccessLists, metrics: Metrics, log: Logger) =>
   async (key: string): Promise<number | null> => {
     const { kind, namespace, name } = partsOf(key)
     const cluster = `${namespace}/${name}`
     const from = performance.now()
-    const record = (result: 'done' | 'failed', pass: ReconcileResult): void =>
-      metrics.pass(
+    const record = (result: 'done' | 'failed', outcome: ReconcileResult): void =>
+      metrics.recordReconcile(
         kind,
         cluster,
         (performance.now() - from) / 1000,
         result,
-        pass?.plan ?? null,
-        pass?.wroteStatus ?? false,
+        outcome?.plan ?? null,
+        outcome?.wroteStatus ?? false,
       )
     try {
       if (kind !== 'TrackerCluster') {
         const requeueAfterMs =
           kind === 'TorrentPolicy'
-            ? await reconcilePolicy(world, lists, namespace, name)
-            : await reconcileBackup(world, namespace, name)
+            ? await reconcilePolicy(context, lists, namespace, name)
+            : await reconcileBackup(context, namespace, name)
         record('done', null)
         return requeueAfterMs
       }
-      const pass = await reconcile(world, namespace, name)
-      record('done', pass)
-      if (pass === null) metrics.gone(cluster)
-      else if (pass.plan.step.kind !== 'none')
-        log.info({ cluster, step: pass.plan.step.kind, reason: pass.plan.reason }, pass.plan.message)
-      else await syncSettings(world, lists, namespace, name)
-      return pass?.plan.requeueAfterMs ?? null
+      const outcome = await reconcile(context, namespace, name)
+      record('done', outcome)
+      if (outcome === null) metrics.removeCluster(cluster)
+      else if (outcome.plan.step.kind !== 'none')
+        log.info({ cluster, step: outcome.plan.step.kind, reason: outcome.plan.reason }, outcome.plan.message)
+      else await syncSettings(context, lists, namespace, name)
+      return outcome?.plan.requeueAfterMs ?? null
     } catch (error) {
       record('failed', null)
       throw error
@@ -228,7 +228,7 @@ const resync = async (
   while (!signal.aborted) {
     await REAL_CLOCK.wait(resyncSeconds * 1000, signal)
     for (const kind of ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup'] as const)
-      for (const cache of api.caches.filter((c) => c.of.kind === kind))
+      for (const cache of api.caches.filter((c) => c.target.kind === kind))
         for (const { metadata } of cache.all())
           queue.add(keyOf(kind, metadata.namespace ?? '', metadata.name), REAL_CLOCK.nowMs())
     wake()
@@ -249,9 +249,9 @@ const listen = async (
         const stuck = api.caches.find((c) => c.idleMs() > STUCK_MS)
         return stuck === undefined
           ? ''
-          : `the watch of ${stuck.of.kind} has been stalled for ${Math.round(stuck.idleMs() / 1000)} s`
+          : `the watch of ${stuck.target.kind} has been stalled for ${Math.round(stuck.idleMs() / 1000)} s`
       },
-      ready: () => (api.filled() ? '' : `waiting for caches to sync: ${api.awaits().join(', ')}`),
+      ready: () => (api.hasSynced() ? '' : `waiting for caches to sync: ${api.unsyncedKinds().join(', ')}`),
       metrics: metrics.text,
       metricsType: metrics.contentType,
     })

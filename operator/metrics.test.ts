@@ -12,8 +12,8 @@ test('CertificatesReady has a gauge, which is removed with the cluster', async (
   )
   const conditions = [{ type: 'CertificatesReady', status: 'False' }]
   const plan = { step: { kind: 'none' }, status: {}, conditions } as unknown as Plan
-  metrics.pass('TrackerCluster', 'n/t', 0, 'done', plan, false)
+  metrics.recordReconcile('TrackerCluster', 'n/t', 0, 'done', plan, false)
   assert.match(await metrics.text(), /^skep_cluster_condition\{cluster="n\/t",type="CertificatesReady"\} 0$/m)
-  metrics.gone('n/t')
+  metrics.removeCluster('n/t')
   assert.doesNotMatch(await metrics.text(), /CertificatesReady/)
 })

@@ -11,7 +11,7 @@ export type Metrics = {
    * Records a finished reconcile. `plan` is null if it failed, the resource is gone, or the resource is not a
    * TrackerCluster.
    */
-  pass(
+  recordReconcile(
     kind: string,
     cluster: string,
     seconds: number,
@@ -19,8 +19,8 @@ export type Metrics = {
     plan: Plan | null,
     wroteStatus: boolean,
   ): void
-  leading(ours: boolean): void
-  gone(cluster: string): void
+  setLeader(isLeader: boolean): void
+  removeCluster(cluster: string): void
   text(): Promise<string>
   readonly contentType: string
 }
@@ -75,7 +75,7 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
   gauges(registers, caches, queued)
   return {
     contentType: registry.contentType,
-    pass(kind, cluster, seconds, result, plan, wroteStatus) {
+    recordReconcile(kind, cluster, seconds, result, plan, wroteStatus) {
       reconcileDuration.observe({ kind, result }, seconds)
       if (wroteStatus) writes.inc({ cluster })
       if (plan === null) return
@@ -86,8 +86,8 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
       const counts = { desired: desiredReplicas, current: replicas, ready: readyReplicas, voters }
       for (const [what, n] of Object.entries(counts)) size.set({ cluster, what }, n ?? 0)
     },
-    leading: (ours) => leader.set(ours ? 1 : 0),
-    gone(cluster) {
+    setLeader: (isLeader) => leader.set(isLeader ? 1 : 0),
+    removeCluster(cluster) {
       for (const type of CONDITION_TYPES) condition.remove({ cluster, type })
       for (const what of ['desired', 'current', 'ready', 'voters']) size.remove({ cluster, what })
     },
@@ -129,7 +129,7 @@ const gauges = (registers: Registry[], caches: () => readonly Cache[], queued: (
       this.reset()
       const oldest = new Map<string, number>()
       for (const c of caches())
-        oldest.set(c.of.kind, Math.max(oldest.get(c.of.kind) ?? 0, c.silentMs() / 1000))
+        oldest.set(c.target.kind, Math.max(oldest.get(c.target.kind) ?? 0, c.sinceContactMs() / 1000))
       for (const [kind, seconds] of oldest) this.set({ kind }, seconds)
     },
   })
@@ -140,7 +140,7 @@ const gauges = (registers: Registry[], caches: () => readonly Cache[], queued: (
     registers,
     collect() {
       this.reset()
-      for (const c of caches()) this.inc({ kind: c.of.kind }, c.counts.errors)
+      for (const c of caches()) this.inc({ kind: c.target.kind }, c.counts.errors)
     },
   })
 }

@@ -9,8 +9,8 @@ import { after, before, describe, test } from 'node:test'
 import type { KubeObject } from '@skep/operator/api/clients.ts'
 import { withDefaults } from '@skep/operator/api/defaults.ts'
 import type { TrackerBackup, TrackerCluster } from '@skep/operator/api/types.ts'
-import type { World } from '@skep/operator/controller/context.ts'
-import { makeCertificate } from '@skep/operator/controller/issuer.ts'
+import type { ReconcileContext } from '@skep/operator/controller/context.ts'
+import { issueCertificate } from '@skep/operator/controller/issuer.ts'
 import { observe } from '@skep/operator/controller/observe.ts'
 import { reconcile } from '@skep/operator/controller/reconcile.ts'
 import { keysToReconcile } from '@skep/operator/controller/workers.ts'
@@ -55,7 +55,7 @@ const FULL_SPEC = {
 describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   let server: ApiServer
   let api: LiveApi
-  let world: World
+  let world: ReconcileContext
   const stop = new AbortController()
   const errors: string[] = []
 
@@ -75,15 +75,15 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     api.run(stop.signal)
     world = {
       api,
-      members: {} as World['members'],
+      members: {} as ReconcileContext['members'],
       nowMs: () => Date.now(),
-      makeKey: () => 'k'.repeat(64),
-      makeCertificate,
+      generateKey: () => 'k'.repeat(64),
+      issueCertificate,
       repository: 'localhost/skep',
       version: '0.4.0',
-      memories: new Map(),
+      clusterStates: new Map(),
     }
-    await api.whenFilled
+    await api.whenSynced
   })
   after(() => {
     stop.abort()
@@ -185,8 +185,8 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   })
 
   test('a repeated event is recorded once, with a truncated message', async () => {
-    const about = (await create('events', {})) as unknown as KubeObject
-    const note = { about, type: 'Warning', reason: 'Test', message: 'ä'.repeat(900) } as const
+    const regarding = (await create('events', {})) as unknown as KubeObject
+    const note = { regarding, type: 'Warning', reason: 'Test', message: 'ä'.repeat(900) } as const
     for (let i = 0; i < 3; i++) await api.event(note)
     const { out } = await server.kubectl([
       'get',

@@ -2,16 +2,16 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { BEGIN_MS, linesOf, observedOf } from '../plan/case-format.case.ts'
+import { linesOf, observedOf, START_MS } from '../plan/case-format.case.ts'
 import { plan } from '../plan/plan.ts'
 import { upgradeStatus } from './aliases.ts'
 import { withDefaults } from './defaults.ts'
 import type { TrackerClusterSpec, TrackerClusterStatus } from './types.ts'
 
 function reconcile(spec: TrackerClusterSpec, status: TrackerClusterStatus | null) {
-  const seen = observedOf(linesOf('spec replicas=3\npods 0:ready\nraft 0:voter,leader'), BEGIN_MS, status)
+  const seen = observedOf(linesOf('spec replicas=3\npods 0:ready\nraft 0:voter,leader'), START_MS, status)
   const resource = { ...seen.resource, spec: { ...seen.resource.spec, ...spec } }
-  const planned = plan({ ...seen, resource }, BEGIN_MS)
+  const planned = plan({ ...seen, resource }, START_MS)
   const warnings = planned.events.filter((e) => e.reason === 'DeprecatedField').map((e) => e.message)
   return { status: planned.status, warnings }
 }

@@ -47,9 +47,9 @@ export type WatchedKind =
 /** Cluster-scoped kinds. A namespace-scoped operator has no permission to list them. */
 export type ClusterScopedKind = 'Node' | 'Namespace'
 
-export type EventNote = {
+export type EventRecord = {
   /** The object that the event refers to. */
-  readonly about: KubeObject
+  readonly regarding: KubeObject
   readonly type: 'Normal' | 'Warning'
   readonly reason: string
   readonly message: string
@@ -91,12 +91,12 @@ export interface Api {
    * Returns a kind whose watch has been out of contact for too long to trust its cache, or null if there is
    * none.
    */
-  silent(): WatchedKind | null
+  stalledKind(): WatchedKind | null
   /**
    * Reads one cluster-scoped object, or all of a kind, from the API server. Returns null if access is
    * forbidden or the list exceeds one page.
    */
-  look(kind: ClusterScopedKind, name?: string): Promise<readonly KubeObject[] | null>
+  readClusterScoped(kind: ClusterScopedKind, name?: string): Promise<readonly KubeObject[] | null>
   /** Reads an object from the API server, bypassing the cache. Returns null if it does not exist. */
   get(kind: WatchedKind, namespace: string, name: string): Promise<KubeObject | null>
   /**
@@ -125,19 +125,19 @@ export interface Api {
   /** Evicts a pod. Fails with 429 if a disruption budget forbids it. */
   evict(namespace: string, pod: string, uid: string): Promise<void>
   /** Records an Event. Never rejects. */
-  event(note: EventNote): Promise<void>
+  event(note: EventRecord): Promise<void>
 }
 
-/** Outcome of a membership request to a replica. `sentence` is the replica's message. */
+/** Outcome of a membership request to a replica. `message` comes from the replica. */
 export type MemberResponse =
   /** The change was made or was already in effect. */
-  | { readonly kind: 'done'; readonly sentence: string }
+  | { readonly kind: 'done'; readonly message: string }
   /** Nothing changed, and a retry may succeed. */
-  | { readonly kind: 'later'; readonly sentence: string }
+  | { readonly kind: 'retry'; readonly message: string }
   /** Nothing changed, and the message explains why the request was rejected. */
-  | { readonly kind: 'refused'; readonly sentence: string }
+  | { readonly kind: 'rejected'; readonly message: string }
   /** The change may or may not have been made. */
-  | { readonly kind: 'unknown'; readonly sentence: string }
+  | { readonly kind: 'unknown'; readonly message: string }
 
 /** Address of a replica's control API. */
 export type MemberAddress = {

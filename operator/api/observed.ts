@@ -13,7 +13,7 @@ export type Observed = {
    */
   readonly failure: string
   /**
-   * Owned objects that are missing or differ from those that desired/ builds from the resource and the
+   * Owned objects that are missing or differ from those that resources/ builds from the resource and the
    * planner's decisions (plan/decisions.ts).
    */
   readonly drift: readonly Drift[]
@@ -29,7 +29,7 @@ export type Observed = {
   readonly multicast: ObservedMulticast | null
   readonly services: readonly ObservedService[]
   /** Per-replica Services. */
-  readonly ownServices: readonly ObservedReplicaService[]
+  readonly replicaServices: readonly ObservedReplicaService[]
   readonly jobs: readonly ObservedJob[]
   /** One entry for each pod whose status was requested. */
   readonly members: readonly ObservedMember[]
@@ -63,7 +63,7 @@ export type ObservedConfig = {
 export type ObservedKey = {
   readonly secretName: string
   /** True if the operator generated the key. Only such keys are rotated. */
-  readonly made: boolean
+  readonly generated: boolean
   /** Names (hashes) of the keys, active key first. Empty if there is no usable key. */
   readonly names: readonly string[]
   /**
@@ -85,9 +85,9 @@ export type ObservedCertificate = {
   readonly purpose: CertificatePurpose
   readonly secretName: string
   /** True if the operator generates the certificate. */
-  readonly made: boolean
+  readonly generated: boolean
   /** Describes what is missing from the Secret, or '' if it is complete. */
-  readonly fault: string
+  readonly error: string
 }
 
 export type ObservedStatefulSet = {
@@ -173,9 +173,9 @@ export type ObservedMulticast = {
    */
   readonly nodes: number | null
   /** Other clusters, as `namespace/name`, whose replicas occupy the ports on otherwise eligible nodes. */
-  readonly holders: readonly string[]
+  readonly portUsers: readonly string[]
   /** An older cluster that uses the same multicast group, as `namespace/name`, or '' if none is visible. */
-  readonly rival: string
+  readonly conflictingCluster: string
   /** Pod Security level that the namespace enforces. Empty if there is none or it cannot be read. */
   readonly podSecurity: string
   /** One entry for each running pod that has a sidecar. */
@@ -185,7 +185,7 @@ export type ObservedMulticast = {
 export type ObservedSidecar = {
   readonly ordinal: number
   /** The sidecar's own explanation of why it is not listening, or '' if it is listening. */
-  readonly fault: string
+  readonly error: string
 }
 
 export type JobPurpose = 'restore' | 'recover' | 'purge'
@@ -216,44 +216,44 @@ export type MemberReport = {
   readonly name: string
   readonly version: string
   readonly ready: boolean
-  readonly notReady: string
+  readonly notReadyReason: string
   /**
    * What bootstrap is waiting for, or '' once the replica is a member. Until then the Raft and table fields
    * are empty.
    */
-  readonly birthAwaits: string
+  readonly bootstrapPendingReason: string
   readonly draining: boolean
   /** Names of the network keys that the replica accepts, active key first. */
   readonly networkKeys: readonly string[]
   readonly clusterID: string
   readonly memberID: string
-  readonly leads: boolean
+  readonly isLeader: boolean
   /** '0' if no leader is known. */
   readonly leaderID: string
   readonly term: number
   readonly commitIndex: number
   readonly lastIndex: number
   /** True during a membership change or joint consensus. */
-  readonly changing: boolean
+  readonly membershipChanging: boolean
   /**
    * What the replicas' own membership controller is waiting for, such as a replacement catching up. Empty if
    * nothing is pending.
    */
-  readonly awaits: string
+  readonly pendingReason: string
   /** Why the replica was removed from the cluster, or '' if it is a member. */
   readonly removed: string
   readonly members: readonly RaftMember[]
   readonly announcesPerSecond: number
   /** Number of announces since the replica started. */
   readonly announces: number
-  readonly announcesPrivate: number
+  readonly privateAnnounces: number
   readonly torrents: number
   readonly peers: number
   /** Fraction of the swarm table's capacity in use, from 0 to 1. */
-  readonly tableShare: number
+  readonly tableUsage: number
   readonly diskFull: boolean
   /** Why AF_XDP is inactive. Empty if it is active, and null if the replica does not report on it. */
-  readonly xdpFault: string | null
+  readonly xdpError: string | null
   readonly certificates: readonly CertificateReport[]
 }
 
@@ -263,10 +263,10 @@ export type CertificateReport = {
   /** Milliseconds since the epoch. */
   readonly expiresMs: number
   /** Why the current certificate files could not be loaded, or '' if they are in use. */
-  readonly fault: string
+  readonly error: string
 }
 
-/** A Raft member as seen by one replica. Only the leader knows `lag` and `heardMsAgo`. */
+/** A Raft member as seen by one replica. Only the leader knows `lag` and `lastContactMsAgo`. */
 export type RaftMember = {
   readonly id: string
   readonly name: string
@@ -274,9 +274,9 @@ export type RaftMember = {
   /** Number of log entries that the member is behind, or null if unknown. */
   readonly lag: number | null
   /** Time since the last contact. Null if there was none under this leader, and 0 for the leader itself. */
-  readonly heardMsAgo: number | null
+  readonly lastContactMsAgo: number | null
   /** ID of the lost voter that this member replaces, or '0' if it replaces none. */
   readonly replaces: string
-  readonly diskFails: boolean
+  readonly diskFailing: boolean
   readonly draining: boolean
 }

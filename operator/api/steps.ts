@@ -5,7 +5,7 @@
 import type { BootstrapMode, JobPurpose, ObjectKind } from './observed.ts'
 import type { Condition, TlsMode, TrackerClusterStatus } from './types.ts'
 
-/** The planner's decisions about owned objects. desired/ builds the objects from these and the resource. */
+/** The planner's decisions about owned objects. resources/ builds the objects from these and the resource. */
 export type Decisions = {
   readonly bootstrap: BootstrapMode
   readonly clusterID: string | null
@@ -40,7 +40,7 @@ export type Step =
   | {
       readonly kind: 'apply'
       readonly objects: readonly { readonly kind: ObjectKind; readonly name: string }[]
-      readonly decided: Decisions
+      readonly decisions: Decisions
     }
   /** Only writes the status, which records the ID of the newly bootstrapped cluster. */
   | { readonly kind: 'record-bootstrap'; readonly clusterID: string }
@@ -54,7 +54,7 @@ export type Step =
       readonly kind: 'set-size'
       readonly from: number
       readonly to: number
-      readonly decided: Decisions
+      readonly decisions: Decisions
       readonly why: 'grow' | 'shrink' | 'hibernate' | 'wake' | 'delete' | 'recover' | 'surge'
     }
   | {

@@ -22,11 +22,11 @@ export type ObservedAccessList = {
   readonly hashes: readonly string[]
 }
 
-export type Lists = {
+export type AccessLists = {
   read(at: MemberAddress, list: List): Promise<ObservedAccessList>
   /** Replaces the list and returns its new revision. Rejects if the current revision is not `revision`. */
   replace(at: MemberAddress, list: List, hashes: readonly string[], revision: number): Promise<number>
-  off(at: MemberAddress, list: List): Promise<void>
+  disable(at: MemberAddress, list: List): Promise<void>
   settings(at: MemberAddress): Promise<Partial<ManagedSettings>>
   setSettings(at: MemberAddress, desired: Partial<ManagedSettings>): Promise<void>
 }
@@ -43,7 +43,7 @@ const PASSKEY_MODES = {
 } as const
 const TIMEOUT_MS = 10_000
 
-export const liveLists = (clients: ControlClients): Lists => {
+export const liveAccessLists = (clients: ControlClients): AccessLists => {
   const timeoutMs = TIMEOUT_MS
   return {
     async read(at, list) {
@@ -65,7 +65,7 @@ export const liveLists = (clients: ControlClients): Lists => {
       )
       return done.revision
     },
-    async off(at, list) {
+    async disable(at, list) {
       await clients(at).changeAccess({ list: LISTS[list], operation: AccessOperation.OFF }, { timeoutMs })
     },
     async settings(at) {

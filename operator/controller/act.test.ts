@@ -8,27 +8,27 @@ import type { TrackerCluster } from '../api/types.ts'
 import { decide } from '../plan/decisions.ts'
 import { keysOf } from '../resources/secret.ts'
 import { act } from './act.ts'
-import { putCluster, putPods, type TestWorld, testWorld } from './context.case.ts'
+import { putCluster, putPods, type TestContext, testContext } from './context.case.ts'
 import { observe } from './observe.ts'
 
 const step = async (
-  w: TestWorld,
+  w: TestContext,
   chosen: (seen: Awaited<ReturnType<typeof observe>>) => Step,
 ): Promise<void> => {
   const seen = await observe(w, w.server.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster)
   await act(w, seen, chosen(seen))
 }
-const applyAll = (w: TestWorld): Promise<void> =>
+const applyAll = (w: TestContext): Promise<void> =>
   step(w, (seen) => ({
     kind: 'apply',
     objects: seen.drift.map(({ kind, name }) => ({ kind, name })),
-    decided: decide(seen),
+    decisions: decide(seen),
   }))
-const lines = (w: TestWorld): readonly string[] =>
+const lines = (w: TestContext): readonly string[] =>
   keysOf(w.server.get('Secret', 'ns', 'demo-network-key')!, 'network.key').lines
 
 test('apply creates all objects once, in order, and leaves no drift', async () => {
-  const w = testWorld()
+  const w = testContext()
   putCluster(w)
   await applyAll(w)
   assert.deepEqual(w.done, [
@@ -46,24 +46,24 @@ test('apply creates all objects once, in order, and leaves no drift', async () =
 })
 
 test('an existing network key is not regenerated when the cache misses its Secret', async () => {
-  const w = testWorld()
+  const w = testContext()
   putCluster(w)
   await applyAll(w)
   const [key] = lines(w)
   const cached = w.api.cached
-  const staleWorld = {
+  const staleContext = {
     ...w,
     api: {
       ...w.api,
       cached: (...of: Parameters<typeof cached>) => (of[0] === 'Secret' ? null : cached(...of)),
     },
   }
-  await applyAll(staleWorld)
+  await applyAll(staleContext)
   assert.deepEqual(lines(w), [key])
 })
 
 test('key rotation adds, swaps and drops a key, and conflicts if the keys differ from those observed', async () => {
-  const w = testWorld()
+  const w = testContext()
   putCluster(w)
   await applyAll(w)
   const [old] = lines(w)
@@ -86,7 +86,7 @@ test('key rotation adds, swaps and drops a key, and conflicts if the keys differ
 })
 
 test('resizing conflicts on a stale size, and updates the ConfigMap before it adds pods', async () => {
-  const w = testWorld()
+  const w = testContext()
   putCluster(w)
   await applyAll(w)
   w.done.length = 0
@@ -96,7 +96,7 @@ test('resizing conflicts on a stale size, and updates the ConfigMap before it ad
       from,
       to,
       why: to > from ? 'grow' : 'shrink',
-      decided: { ...decide(seen), replicas: to, size: to },
+      decisions: { ...decide(seen), replicas: to, size: to },
     }))
   await assert.rejects(size(2, 3), { code: 409 })
   assert.deepEqual(w.done, [])
@@ -109,7 +109,7 @@ test('resizing conflicts on a stale size, and updates the ConfigMap before it ad
 })
 
 test('a rollout evicts ready pods subject to the disruption budget, and deletes unready pods', async () => {
-  const w = testWorld()
+  const w = testContext()
   putCluster(w)
   await applyAll(w)
   putPods(w, 2)
@@ -124,16 +124,16 @@ test('a rollout evicts ready pods subject to the disruption budget, and deletes 
       force: false,
       why: 'rollout',
     }))
-  w.full = true
+  w.evictionsBlocked = true
   await assert.rejects(remove('demo-0'), { code: 429 })
   await remove('demo-1')
-  w.full = false
+  w.evictionsBlocked = false
   await remove('demo-0')
   assert.deepEqual(w.done, ['delete Pod demo-1', 'evict demo-0'])
 })
 
 test('deleting a claim first deletes the finished Jobs whose pods would block it', async () => {
-  const w = testWorld()
+  const w = testContext()
   putCluster(w, { restoreFrom: { claimName: 'backups' } })
   await applyAll(w)
   await step(w, () => ({ kind: 'run-job', purpose: 'restore', ordinal: 0 }))
@@ -145,7 +145,7 @@ test('deleting a claim first deletes the finished Jobs whose pods would block it
 })
 
 test('objects owned by an earlier TrackerCluster of the same name are treated as absent', async () => {
-  const w = testWorld()
+  const w = testContext()
   putCluster(w)
   await applyAll(w)
   w.server.delete('TrackerCluster', 'ns', 'demo', {})

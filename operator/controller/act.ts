@@ -3,15 +3,8 @@
 // fails and the next reconcile plans again.
 
 import { hkdfSync } from 'node:crypto'
-import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
-import {
-  ApiError,
-  CONFLICT,
-  type KubeObject,
-  type MemberAddress,
-  type MemberResponse,
-  type WatchedKind,
-} from '../api/clients.ts'
+import { networkKeyId, networkKeyId } from '@skep/wire/crypto/network-key.ts'
+import { ApiError, CONFLICT, type KubeObject, type MemberAddress, type MemberResponse, type WatchedKind } from '../api/clients.ts'
 import { withDefaults } from '../api/defaults.ts'
 import { FINALIZER, labels } from '../api/labels.ts'
 import { claimName, configName, jobName } from '../api/names.ts'
@@ -23,8 +16,8 @@ import { job, type RestoreSource } from '../resources/jobs.ts'
 import { desiredObjects, hashed } from '../resources/objects.ts'
 import { keySecret, keysOf } from '../resources/secret.ts'
 import { claimSpec } from '../resources/statefulset.ts'
-import { memoryOf, type World } from './context.ts'
 import { addressOf, existingState } from './observe.ts'
+import { clusterStateOf, type ReconcileContext } from './context.ts'
 
 /** A step could not be executed. The message is shown to users. */
 export class StepFailed extends Error {
@@ -34,8 +27,12 @@ export class StepFailed extends Error {
 type StepOf<K extends Step['kind']> = Extract<Step, { kind: K }>
 
 /** Executes `step` and returns the resulting TrackerCluster. Rejects with `ApiError` or `StepFailed`. */
-export const act = async (world: World, observed: Observed, step: Step): Promise<TrackerCluster> => {
-  const writer = createWriter(world, observed.resource)
+export const act = async (
+  context: ReconcileContext,
+  observed: Observed,
+  step: Step,
+): Promise<TrackerCluster> => {
+  const writer = createWriter(context, observed.resource)
   switch (step.kind) {
     case 'none':
     case 'record-bootstrap':
@@ -91,23 +88,23 @@ export const act = async (world: World, observed: Observed, step: Step): Promise
  * catch up.
  */
 type Writer = {
-  readonly world: World
+  readonly context: ReconcileContext
   readonly resource: TrackerCluster
   apply(object: KubeObject): Promise<KubeObject>
   patch(metadata: Readonly<Record<string, unknown>>): Promise<TrackerCluster>
   remove(kind: WatchedKind, name: string, uid?: string, force?: boolean): Promise<void>
 }
 
-const createWriter = (world: World, resource: TrackerCluster): Writer => {
-  const { api } = world
+const createWriter = (context: ReconcileContext, resource: TrackerCluster): Writer => {
+  const { api } = context
   const { name, namespace } = resource.metadata
-  const { written } = memoryOf(world, resource)
+  const { written } = clusterStateOf(context, resource)
   return {
-    world,
+    context,
     resource,
     async apply(object) {
       const done = await api.apply(object)
-      written.wrote({ ...done, kind: object.kind }, world.nowMs())
+      written.recordWrite({ ...done, kind: object.kind }, context.nowMs())
       return done
     },
     async patch(metadata) {
@@ -116,12 +113,12 @@ const createWriter = (world: World, resource: TrackerCluster): Writer => {
         ...metadata,
         resourceVersion,
       })
-      written.wrote({ ...done, kind: 'TrackerCluster' }, world.nowMs())
+      written.recordWrite({ ...done, kind: 'TrackerCluster' }, context.nowMs())
       return done as unknown as TrackerCluster
     },
     async remove(kind, what, uid, force = false) {
       await api.delete(kind, namespace, what, { force, ...(uid === undefined ? {} : { uid }) })
-      if (uid !== undefined) written.deleted(kind, namespace, what, uid, world.nowMs())
+      if (uid !== undefined) written.recordDelete(kind, namespace, what, uid, context.nowMs())
     },
   }
 }
@@ -139,19 +136,19 @@ const clearRecover = async (
   return found === undefined ? resource : await patch({ annotations: { [found[0]]: null } })
 }
 
-const desiredOf = ({ world, resource }: Writer, decided: Decisions): readonly KubeObject[] => {
-  const s = withDefaults(resource.spec, world.version)
-  return desiredObjects(resource, s, decided, existingState(world.api, resource), {
-    key: world.makeKey,
-    certificate: world.makeCertificate,
-    nowMs: world.nowMs,
+const desiredOf = ({ context, resource }: Writer, decisions: Decisions): readonly KubeObject[] => {
+  const s = withDefaults(resource.spec, context.version)
+  return desiredObjects(resource, s, decisions, existingState(context.api, resource), {
+    key: context.generateKey,
+    certificate: context.issueCertificate,
+    nowMs: context.nowMs,
   })
 }
 
-const apply = async (writer: Writer, { objects, decided }: StepOf<'apply'>): Promise<void> => {
-  const { api } = writer.world
+const apply = async (writer: Writer, { objects, decisions }: StepOf<'apply'>): Promise<void> => {
+  const { api } = writer.context
   const { certificates } = existingState(api, writer.resource)
-  for (const object of desiredOf(writer, decided)) {
+  for (const object of desiredOf(writer, decisions)) {
     const { kind, metadata } = object
     if (!objects.some((o) => o.kind === kind && o.name === metadata.name)) continue
     // Check the API server before generating a Secret. A stale cache must not cause the network key, or a CA
@@ -165,11 +162,11 @@ const apply = async (writer: Writer, { objects, decided }: StepOf<'apply'>): Pro
 
 const setSize = async (writer: Writer, step: StepOf<'set-size'>): Promise<void> => {
   const { name, namespace } = writer.resource.metadata
-  const existing = await writer.world.api.get('StatefulSet', namespace, name)
+  const existing = await writer.context.api.get('StatefulSet', namespace, name)
   const now = (existing?.spec as { replicas?: number } | undefined)?.replicas
   if (existing === null || now !== step.from)
     throw new ApiError(CONFLICT, `StatefulSet ${name} has ${now ?? 'no'} replicas, expected ${step.from}`)
-  const desired = desiredOf(writer, step.decided)
+  const desired = desiredOf(writer, step.decisions)
   const config = desired.find((o) => o.kind === 'ConfigMap' && o.metadata.name === configName(name))!
   const set = desired.find((o) => o.kind === 'StatefulSet')!
   const { resourceVersion } = existing.metadata
@@ -188,13 +185,13 @@ const deletePod = async (writer: Writer, observed: Observed, step: StepOf<'delet
   // Evict a ready pod so that the disruption budget applies, since a node drain may be in progress. Delete an
   // unready pod directly: the budget would block its eviction for as long as it is broken.
   if (step.why === 'rollout' && ready) {
-    await writer.world.api.evict(namespace, step.pod, step.uid)
-    memoryOf(writer.world, writer.resource).written.deleted(
+    await writer.context.api.evict(namespace, step.pod, step.uid)
+    clusterStateOf(writer.context, writer.resource).written.recordDelete(
       'Pod',
       namespace,
       step.pod,
       step.uid,
-      writer.world.nowMs(),
+      writer.context.nowMs(),
     )
   } else await writer.remove('Pod', step.pod, step.uid, step.force)
 }
@@ -204,7 +201,7 @@ const deletePod = async (writer: Writer, observed: Observed, step: StepOf<'delet
  */
 const growClaim = async (writer: Writer, step: StepOf<'grow-claim'>): Promise<void> => {
   const { name, namespace } = writer.resource.metadata
-  const existing = await writer.world.api.get('PersistentVolumeClaim', namespace, step.claim)
+  const existing = await writer.context.api.get('PersistentVolumeClaim', namespace, step.claim)
   if (existing === null || existing.metadata.uid !== step.uid)
     throw new ApiError(
       CONFLICT,
@@ -248,7 +245,7 @@ const callMember = async (
   writer: Writer,
   step: StepOf<'promote' | 'demote' | 'remove-member' | 'transfer' | 'drain'>,
 ): Promise<void> => {
-  const { members } = writer.world
+  const { members } = writer.context
   const at = memberAddress(writer, step.at)
   const response = await (step.kind === 'promote'
     ? members.promote(at, step.members)
@@ -264,28 +261,30 @@ const callMember = async (
 
 const assertDone = (pod: string, response: MemberResponse): void => {
   if (response.kind === 'done') return
-  const how = { later: 'temporarily unavailable', refused: 'refused', unknown: 'no response' }[response.kind]
-  throw new StepFailed(`${pod}: ${how}: ${response.sentence}`)
+  const how = { retry: 'temporarily unavailable', rejected: 'rejected', unknown: 'no response' }[
+    response.kind
+  ]
+  throw new StepFailed(`${pod}: ${how}: ${response.message}`)
 }
 
-const memberAddress = ({ world, resource }: Writer, pod: string): MemberAddress => {
-  const object = world.api.cached('Pod', resource.metadata.namespace, pod)
+const memberAddress = ({ context, resource }: Writer, pod: string): MemberAddress => {
+  const object = context.api.cached('Pod', resource.metadata.namespace, pod)
   const address = object === null ? null : addressOf(resource, object)
   if (address === null) throw new StepFailed(`pod ${pod} no longer has an IP address`)
   return address
 }
 
 const rotateKey = async (writer: Writer, step: StepOf<'rotate-key'>): Promise<void> => {
-  const { world, resource } = writer
+  const { context, resource } = writer
   const { namespace } = resource.metadata
-  const secret = await world.api.get('Secret', namespace, step.secretName)
+  const secret = await context.api.get('Secret', namespace, step.secretName)
   if (secret === null) throw new StepFailed(`Secret ${step.secretName} not found`)
-  const { lines } = keysOf(secret, withDefaults(resource.spec, world.version).networkKey.key)
+  const { lines } = keysOf(secret, withDefaults(resource.spec, context.version).networkKey.key)
   const names = lines.map((line) => networkKeyId(line, hkdfSync))
   if (names.join() !== step.from.join())
     throw new ApiError(CONFLICT, `the keys in Secret ${step.secretName} changed during the rotation step`)
   const next = {
-    add: { lines: [...lines, world.makeKey()], phase: 'Adding' },
+    add: { lines: [...lines, context.generateKey()], phase: 'Adding' },
     swap: { lines: [...lines.slice(-1), ...lines.slice(0, -1)], phase: 'Swapping' },
     drop: { lines: lines.slice(0, 1), phase: 'Done' },
   } as const
@@ -293,19 +292,19 @@ const rotateKey = async (writer: Writer, step: StepOf<'rotate-key'>): Promise<vo
   const { resourceVersion } = secret.metadata
   const pinned = { ...desired.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) }
   await writer.apply({ ...desired, metadata: pinned })
-  memoryOf(world, resource).keys = next[step.phase].lines
+  clusterStateOf(context, resource).keys = next[step.phase].lines
 }
 
 const runJob = async (writer: Writer, { purpose, ordinal }: StepOf<'run-job'>): Promise<void> => {
-  const { world, resource } = writer
+  const { context, resource } = writer
   const { name, namespace } = resource.metadata
-  const s = withDefaults(resource.spec, world.version)
-  if ((await world.api.get('Job', namespace, jobName(name, purpose, ordinal))) !== null) return
+  const s = withDefaults(resource.spec, context.version)
+  if ((await context.api.get('Job', namespace, jobName(name, purpose, ordinal))) !== null) return
   const source = purpose === 'restore' ? restoreSource(writer) : null
   if (purpose === 'restore') {
     // Create the claim here: the StatefulSet is created only after the restore, and adopts the claim by name.
     const claim = claimName(name, ordinal)
-    if ((await world.api.get('PersistentVolumeClaim', namespace, claim)) === null)
+    if ((await context.api.get('PersistentVolumeClaim', namespace, claim)) === null)
       await writer.apply({
         apiVersion: 'v1',
         kind: 'PersistentVolumeClaim',
@@ -316,11 +315,11 @@ const runJob = async (writer: Writer, { purpose, ordinal }: StepOf<'run-job'>): 
   await writer.apply(job(resource, s, purpose, ordinal, source))
 }
 
-const restoreSource = ({ world, resource }: Writer): RestoreSource => {
+const restoreSource = ({ context, resource }: Writer): RestoreSource => {
   const { backup, claimName: claim, file } = resource.spec.restoreFrom ?? {}
   if (claim !== undefined) return { claimName: claim, ...(file === undefined ? {} : { file }) }
   if (backup === undefined) throw new StepFailed('spec.restoreFrom sets neither backup nor claimName')
-  const found = world.api.cached('TrackerBackup', resource.metadata.namespace, backup)
+  const found = context.api.cached('TrackerBackup', resource.metadata.namespace, backup)
   if (found === null) throw new StepFailed(`spec.restoreFrom.backup: TrackerBackup ${backup} not found`)
   const taken = found as unknown as TrackerBackup
   const last = file ?? taken.status?.lastFile

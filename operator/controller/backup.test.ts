@@ -9,9 +9,9 @@ import type { TrackerBackup } from '../api/types.ts'
 import { fileName, newestFirst } from '../jobs/backup.ts'
 import { purgeRun } from '../jobs/purge.ts'
 import { reconcileBackup } from './backup.ts'
-import { putCluster, type TestWorld, testWorld } from './context.case.ts'
+import { putCluster, type TestContext, testContext } from './context.case.ts'
 
-const put = ({ server }: TestWorld, spec: Partial<TrackerBackup['spec']> = {}): void => {
+const put = ({ server }: TestContext, spec: Partial<TrackerBackup['spec']> = {}): void => {
   server.create({
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerBackup',
@@ -19,16 +19,16 @@ const put = ({ server }: TestWorld, spec: Partial<TrackerBackup['spec']> = {}): 
     spec: { clusterName: 'demo', storage: {}, ...spec },
   })
 }
-const status = ({ server }: TestWorld): NonNullable<TrackerBackup['status']> =>
+const status = ({ server }: TestContext): NonNullable<TrackerBackup['status']> =>
   (server.get('TrackerBackup', 'ns', 'b') as unknown as TrackerBackup).status!
-const readyCondition = (w: TestWorld): string => {
+const readyCondition = (w: TestContext): string => {
   const [c] = status(w).conditions ?? []
   return `${c?.status} ${c?.reason}: ${c?.message}`
 }
 
 /** Marks the named Job as finished and creates its pod with the given termination message. */
 const finishJob = (
-  { server }: TestWorld,
+  { server }: TestContext,
   name: string,
   type: 'Complete' | 'Failed',
   at: string,
@@ -50,12 +50,12 @@ const finishJob = (
       labels: { ...job.metadata.labels, 'batch.kubernetes.io/job-name': name },
     },
     spec: {},
-    status: { containerStatuses: [{ state: { terminated: { message: message, finishedAt: at } } }] },
+    status: { containerStatuses: [{ state: { terminated: { message, finishedAt: at } } }] },
   })
 }
 
 test('a one-time backup creates a claim and a Job once the cluster exists, and reports the file in status', async () => {
-  const w = testWorld()
+  const w = testContext()
   put(w)
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(readyCondition(w), 'Unknown NoCluster: TrackerCluster demo not found')
@@ -86,7 +86,7 @@ test('a one-time backup creates a claim and a Job once the cluster exists, and r
 })
 
 test('a scheduled backup creates a CronJob that tracks the cluster size, and reports why a run failed', async () => {
-  const w = testWorld()
+  const w = testContext()
   putCluster(w, {}, { clusterID: 'c', replicas: 3 })
   put(w, { schedule: '0 3 * * *', storage: { claimName: 'disk' } })
   await reconcileBackup(w, 'ns', 'b')

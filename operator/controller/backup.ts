@@ -9,42 +9,46 @@ import { rfc3339 } from '../api/units.ts'
 import { backupRun, backupVolume } from '../resources/backup.ts'
 import { difference } from '../resources/drift.ts'
 import { hashed } from '../resources/objects.ts'
-import type { World } from './context.ts'
+import type { ReconcileContext } from './context.ts'
 import { observeStatefulSet } from './observe-objects.ts'
-import { writeIfNew } from './status.ts'
+import { writeStatusIfChanged } from './status.ts'
 
 const REQUEUE_RUNNING_MS = 10_000
 const REQUEUE_IDLE_MS = 60_000
 
 /** Returns the requeue delay in milliseconds, or null if the TrackerBackup was deleted. */
 export const reconcileBackup = async (
-  world: World,
+  context: ReconcileContext,
   namespace: string,
   name: string,
 ): Promise<number | null> => {
-  const found = world.api.cached('TrackerBackup', namespace, name)
+  const found = context.api.cached('TrackerBackup', namespace, name)
   if (found === null || found.metadata.deletionTimestamp !== undefined) return null
   const backup = found as unknown as TrackerBackup
-  const cluster = world.api.cached('TrackerCluster', namespace, backup.spec.clusterName)
+  const cluster = context.api.cached('TrackerCluster', namespace, backup.spec.clusterName)
   if (cluster !== null)
-    await applyObjects(world, backup, withRepository(cluster as unknown as TrackerCluster, world.repository))
-  const runs = runsOf(world, backup)
-  const status = statusOf(world, backup, cluster === null, runs)
+    await applyObjects(
+      context,
+      backup,
+      withRepository(cluster as unknown as TrackerCluster, context.repository),
+    )
+  const runs = runsOf(context, backup)
+  const status = statusOf(context, backup, cluster === null, runs)
   const [condition] = status.conditions
   const before = backup.status?.conditions?.find((c) => c.type === 'Ready')
   if (condition !== undefined && before?.reason !== condition.reason)
-    await world.api.event({
-      about: found,
+    await context.api.event({
+      regarding: found,
       type: condition.status === 'False' ? 'Warning' : 'Normal',
       reason: condition.reason,
       message: condition.message,
     })
-  await writeIfNew(world, found, status)
+  await writeStatusIfChanged(context, found, status)
   return runs.some((r) => r.state === 'running') ? REQUEUE_RUNNING_MS : REQUEUE_IDLE_MS
 }
 
 const applyObjects = async (
-  { api, version }: World,
+  { api, version }: ReconcileContext,
   backup: TrackerBackup,
   cluster: TrackerCluster,
 ): Promise<void> => {
@@ -60,8 +64,8 @@ const applyObjects = async (
   // Follow the StatefulSet, not the spec: if TLS is requested but not yet rolled out, the backup would wait
   // for a missing certificate.
   const plain = set === null || observeStatefulSet(set).tls === 'off'
-  const settled = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
-  const run = hashed(backupRun(backup, cluster, settled, size))
+  const effective = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
+  const run = hashed(backupRun(backup, cluster, effective, size))
   const kind = run.kind as 'Job' | 'CronJob'
   const existing = api.cached(kind, namespace, run.metadata.name)
   // Jobs are immutable, so only a CronJob is updated.
@@ -92,7 +96,7 @@ type JobStatus = {
 }
 
 /** Returns the backup's runs, newest first. */
-const runsOf = ({ api }: World, { metadata }: TrackerBackup): Run[] => {
+const runsOf = ({ api }: ReconcileContext, { metadata }: TrackerBackup): Run[] => {
   const selector = { [BACKUP_LABEL]: metadata.name }
   const pods = api.list('Pod', metadata.namespace, selector)
   const runs = api.list('Job', metadata.namespace, selector).map((job): Run => {
@@ -157,7 +161,12 @@ const fileOf = (message: string): { file: string | null; bytes: number | null } 
 
 type Status = NonNullable<TrackerBackup['status']> & { readonly conditions: readonly Condition[] }
 
-const statusOf = (world: World, backup: TrackerBackup, orphan: boolean, runs: readonly Run[]): Status => {
+const statusOf = (
+  context: ReconcileContext,
+  backup: TrackerBackup,
+  orphan: boolean,
+  runs: readonly Run[],
+): Status => {
   const good = runs.find((r) => r.state === 'succeeded')
   const bad = runs.find((r) => r.state === 'failed')
   const before = backup.status ?? {}
@@ -195,7 +204,7 @@ const statusOf = (world: World, backup: TrackerBackup, orphan: boolean, runs: re
         ...readyCondition,
         observedGeneration: backup.metadata.generation,
         lastTransitionTime:
-          old?.status === readyCondition.status ? old.lastTransitionTime : rfc3339(world.nowMs()),
+          old?.status === readyCondition.status ? old.lastTransitionTime : rfc3339(context.nowMs()),
       },
     ],
   }

@@ -8,25 +8,25 @@ import {
   type KubeObject,
   TOO_MANY_REQUESTS,
 } from '../api/clients.ts'
-import { Server } from '../sim/api-server.ts'
-import type { World } from './context.ts'
+import { ApiServer } from '../sim/api-server.ts'
+import type { ReconcileContext } from './context.ts'
 
-export type TestWorld = World & {
-  readonly server: Server
+export type TestContext = ReconcileContext & {
+  readonly server: ApiServer
   /**
    * Events (`reason: message`) and writes (`apply Kind name`, `delete Kind name`, `evict name`), in order.
    */
   readonly done: string[]
   /** Cluster-scoped objects by kind. Null simulates a lack of permission. */
-  wide: Record<ClusterScopedKind, readonly KubeObject[] | null>
+  clusterScoped: Record<ClusterScopedKind, readonly KubeObject[] | null>
   /** If true, evictions are rejected as by a disruption budget. */
-  full: boolean
+  evictionsBlocked: boolean
   now: number
 }
 
-export const testWorld = (): TestWorld => {
+export const testContext = (): TestContext => {
   const done: string[] = []
-  const server = new Server(() => new Date(world.now).toISOString())
+  const server = new ApiServer(() => new Date(context.now).toISOString())
   const api: Api = {
     list: (kind, namespace, labels = {}) =>
       server
@@ -34,8 +34,8 @@ export const testWorld = (): TestWorld => {
         .filter((o) => namespace === null || o.metadata.namespace === namespace)
         .filter((o) => Object.entries(labels).every(([key, value]) => o.metadata.labels?.[key] === value)),
     cached: (kind, namespace, name) => server.get(kind, namespace, name),
-    silent: () => null,
-    look: async (kind) => world.wide[kind],
+    stalledKind: () => null,
+    readClusterScoped: async (kind) => context.clusterScoped[kind],
     get: async (kind, namespace, name) => server.get(kind, namespace, name),
     async apply(object) {
       done.push(`apply ${object.kind} ${object.metadata.name}`)
@@ -49,7 +49,7 @@ export const testWorld = (): TestWorld => {
       server.delete(kind, namespace, name, options)
     },
     async evict(namespace, pod, uid) {
-      if (world.full) throw new ApiError(TOO_MANY_REQUESTS, 'the disruption budget forbids it')
+      if (context.evictionsBlocked) throw new ApiError(TOO_MANY_REQUESTS, 'the disruption budget forbids it')
       done.push(`evict ${pod}`)
       server.delete('Pod', namespace, pod, { uid })
     },
@@ -57,12 +57,12 @@ export const testWorld = (): TestWorld => {
       done.push(`${reason}: ${message}`)
     },
   }
-  const succeed = async () => ({ kind: 'done' as const, sentence: '' })
+  const succeed = async () => ({ kind: 'done' as const, message: '' })
   let keys = 0
-  const world: TestWorld = {
+  const context: TestContext = {
     api,
     members: {
-      status: () => Promise.reject(new Error('nobody is there')),
+      status: () => Promise.reject(new Error('connection refused')),
       sidecar: async () => '',
       promote: succeed,
       demote: succeed,
@@ -70,29 +70,29 @@ export const testWorld = (): TestWorld => {
       transfer: succeed,
       drain: succeed,
     },
-    nowMs: () => world.now,
-    makeKey: () => `key-${++keys}-`.padEnd(40, 'k'),
-    makeCertificate: (_purpose, names, kept) => ({
+    nowMs: () => context.now,
+    generateKey: () => `key-${++keys}-`.padEnd(40, 'k'),
+    issueCertificate: (_purpose, names, kept) => ({
       ca: kept?.ca ?? 'authority',
       caKey: kept?.caKey ?? 'key',
       cert: names.join(),
       key: 'key',
-      renewMs: world.now + 86_400_000,
+      renewMs: context.now + 86_400_000,
     }),
     repository: 'registry.example/skep',
     version: '1.2.0',
-    memories: new Map(),
+    clusterStates: new Map(),
     server,
     done,
-    full: false,
-    wide: { Node: null, Namespace: null },
+    evictionsBlocked: false,
+    clusterScoped: { Node: null, Namespace: null },
     now: Date.parse('2026-01-03T12:00:00Z'),
   }
-  return world
+  return context
 }
 
 /** Creates the TrackerCluster ns/demo and returns the stored object. */
-export const putCluster = ({ server }: TestWorld, spec: object = {}, status?: object): KubeObject => {
+export const putCluster = ({ server }: TestContext, spec: object = {}, status?: object): KubeObject => {
   server.create({
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerCluster',
@@ -104,7 +104,7 @@ export const putCluster = ({ server }: TestWorld, spec: object = {}, status?: ob
 }
 
 /** Creates `n` running pods with IP addresses for the demo cluster. */
-export const putPods = ({ server }: TestWorld, n: number): void => {
+export const putPods = ({ server }: TestContext, n: number): void => {
   for (let i = 0; i < n; i++)
     server.create({
       apiVersion: 'v1',

@@ -6,22 +6,22 @@ import { identity } from '../api/labels.ts'
 import type { MemberReport } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { newWriteTracker, type WriteTracker } from '../kube/recent-writes.ts'
-import type { MakeCertificate } from '../resources/certificates.ts'
+import type { IssueCertificate } from '../resources/certificates.ts'
 
-export type World = {
+export type ReconcileContext = {
   readonly api: Api
   readonly members: Members
   /** Returns milliseconds since the epoch. */
   nowMs(): number
   /** Generates a random network key of at least 32 characters. */
-  makeKey(): string
-  readonly makeCertificate: MakeCertificate
+  generateKey(): string
+  readonly issueCertificate: IssueCertificate
   /** Repository of the operator's own image, or '' if it is not configured. */
   readonly repository: string
   /** The operator's version, which is the default image tag. */
   readonly version: string
   /** Per-cluster state by `namespace/name`. */
-  readonly memories: Map<string, ClusterMemory>
+  readonly clusterStates: Map<string, ClusterState>
 }
 
 /** A pod's last status report, and the error of the last request if it failed. */
@@ -32,10 +32,10 @@ export type LastReport = {
   readonly error: string
 }
 
-export type ClusterMemory = {
+export type ClusterState = {
   readonly written: WriteTracker
   /** Last status reports by pod name. */
-  readonly heard: Map<string, LastReport>
+  readonly lastReports: Map<string, LastReport>
   /** The cluster's network keys, active key first. members.ts derives its bearer tokens from them. */
   keys: readonly string[]
   /** Pinned PEM certificates for TLS connections to the replicas, newest first. */
@@ -43,13 +43,13 @@ export type ClusterMemory = {
   /** Error message of the last step, or '' if it succeeded. */
   failure: string
   /** Cached nodes and Pod Security level for the multicast decision. */
-  ground: {
+  environment: {
     readonly nodes: readonly KubeObject[] | null
     readonly podSecurity: string
     readonly atMs: number
   } | null
   /** The generation, leader and term for which the settings were last synced, and the time of that sync. */
-  settingsKept: { readonly of: string; readonly atMs: number }
+  settingsSynced: { readonly key: string; readonly atMs: number }
 }
 
 /** Returns a cluster's replica pods from the cache. */
@@ -60,20 +60,20 @@ export const replicasOf = (
 
 export const clusterKey = (namespace: string, name: string): string => `${namespace}/${name}`
 
-export const memoryOf = (
-  world: Pick<World, 'memories'>,
+export const clusterStateOf = (
+  context: Pick<ReconcileContext, 'clusterStates'>,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
-): ClusterMemory => {
+): ClusterState => {
   const key = clusterKey(metadata.namespace, metadata.name)
-  const memory = world.memories.get(key) ?? {
+  const state = context.clusterStates.get(key) ?? {
     written: newWriteTracker(),
-    heard: new Map(),
+    lastReports: new Map(),
     keys: [],
     certificates: [],
     failure: '',
-    ground: null,
-    settingsKept: { of: '', atMs: 0 },
+    environment: null,
+    settingsSynced: { key: '', atMs: 0 },
   }
-  world.memories.set(key, memory)
-  return memory
+  context.clusterStates.set(key, state)
+  return state
 }

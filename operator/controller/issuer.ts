@@ -3,7 +3,7 @@
 // the CA's ca.crt is installed.
 
 import { CertificateAuthority, createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
-import type { MakeCertificate } from '../resources/certificates.ts'
+import type { IssueCertificate } from '../resources/certificates.ts'
 
 const CA_DAYS = 3650
 /** Certificate lifetime. A certificate is renewed when a third of its lifetime remains. */
@@ -11,7 +11,7 @@ const DAYS = 90
 const RENEW_DAYS = 60
 const DAY_MS = 86_400_000
 
-export const makeCertificate: MakeCertificate = (purpose, names, existing) => {
+export const issueCertificate: IssueCertificate = (purpose, names, existing) => {
   const authority =
     loadCa(existing) ?? createCertificateAuthority(`Skep ${purpose} of ${names.at(-2) ?? names[0]}`, CA_DAYS)
   const { cert, key } = authority.issue({ names, days: DAYS })
@@ -23,7 +23,7 @@ export const makeCertificate: MakeCertificate = (purpose, names, existing) => {
  * Loads the CA from the existing Secret. Returns null if there is none or it is invalid, in which case a new
  * CA is created.
  */
-const loadCa = (existing: Parameters<MakeCertificate>[2]): CertificateAuthority | null => {
+const loadCa = (existing: Parameters<IssueCertificate>[2]): CertificateAuthority | null => {
   if (existing === null) return null
   try {
     return new CertificateAuthority({ cert: existing.ca, key: existing.caKey })

@@ -11,10 +11,10 @@ import { join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
-import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
+import { networkKeyId, networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import type { MemberAddress } from '../api/clients.ts'
-import { liveLists } from './access-lists.ts'
 import { controlClients, liveMembers, rateOf } from './members.ts'
+import { liveAccessLists } from './access-lists.ts'
 
 const SKEP = resolve(import.meta.dirname, '../../skep.ts')
 const OLD = 'o'.repeat(40)
@@ -74,17 +74,17 @@ test('reads status and changes lists and settings through a replica control API'
 
   const report = await members.status(at)
   assert.match(report.clusterID, /^[0-9a-f]{32}$/)
-  assert.equal(report.birthAwaits, '')
-  assert.equal(report.leads, true)
+  assert.equal(report.bootstrapPendingReason, '')
+  assert.equal(report.isLeader, true)
   assert.deepEqual(report.networkKeys, [networkKeyId(OLD, hkdfSync)])
   assert.deepEqual(
-    report.members.map((m) => [m.id, m.name, m.voter, m.heardMsAgo, m.replaces]),
+    report.members.map((m) => [m.id, m.name, m.voter, m.lastContactMsAgo, m.replaces]),
     [[report.memberID, 'r0', true, 0, '0']],
   )
-  assert.equal(report.tableShare, 0)
+  assert.equal(report.tableUsage, 0)
 
   const ends = new X509Certificate(cert).validToDate.getTime()
-  assert.deepEqual(report.certificates, [{ purpose: 'tls', expiresMs: ends, fault: '' }])
+  assert.deepEqual(report.certificates, [{ purpose: 'tls', expiresMs: ends, error: '' }])
   // A server with a different certificate is rejected before the token is sent.
   certificates = []
   await assert.rejects(members.status({ ...at, podUid: 'w' }), /does not match the pinned certificate/)
@@ -95,24 +95,24 @@ test('reads status and changes lists and settings through a replica control API'
   assert.equal((await members.status(at)).clusterID, report.clusterID)
   keys = [NEW]
   await assert.rejects(members.status(at), /invalid token/)
-  assert.equal((await members.promote(at, ['1'])).kind, 'refused')
+  assert.equal((await members.promote(at, ['1'])).kind, 'rejected')
   keys = []
   await assert.rejects(members.status(at), /network key is not available/)
   keys = [OLD]
 
   const response = await members.remove(at, '12345')
-  assert.equal(response.kind, 'refused')
-  assert.match(response.sentence, /12345/)
+  assert.equal(response.kind, 'rejected')
+  assert.match(response.message, /12345/)
   assert.equal(await members.status({ ...at, podUid: 'v', ip: '127.83.75.70' }).catch(() => null), null)
-  assert.equal((await members.promote({ ...at, podUid: 'v', ip: '127.83.75.70' }, ['1'])).kind, 'later')
+  assert.equal((await members.promote({ ...at, podUid: 'v', ip: '127.83.75.70' }, ['1'])).kind, 'retry')
 
-  const lists = liveLists(clients)
+  const lists = liveAccessLists(clients)
   const [a, b] = ['a'.repeat(40), 'b'.repeat(40)]
   const { revision } = await lists.read(at, 'Deny')
   const next = await lists.replace(at, 'Deny', [a, b], revision)
   assert.deepEqual(await lists.read(at, 'Deny'), { active: true, revision: next, hashes: [a, b] })
   await assert.rejects(lists.replace(at, 'Deny', [a], revision), /revision/)
-  await lists.off(at, 'Deny')
+  await lists.disable(at, 'Deny')
   assert.equal((await lists.read(at, 'Deny')).active, false)
   await lists.setSettings(at, { allowPrivate: 'off' })
   assert.equal((await lists.settings(at)).allowPrivate, 'off')

@@ -81,7 +81,7 @@ export const liveMembers = (clients: ControlClients): Members => {
   ): Promise<MemberResponse> => {
     try {
       const { message } = await call(clients(at))
-      return { kind: 'done', sentence: message }
+      return { kind: 'done', message }
     } catch (error) {
       return classifyError(error)
     }
@@ -135,22 +135,22 @@ export const rateOf = (before: Rate | undefined, count: number, nowMs: number): 
 }
 
 const classifyError = (error: unknown): MemberResponse => {
-  const { code, rawMessage: sentence } = ConnectError.from(error)
+  const { code, rawMessage: message } = ConnectError.from(error)
   switch (code) {
     case Code.FailedPrecondition:
     case Code.InvalidArgument:
     case Code.Unauthenticated:
     case Code.PermissionDenied:
     case Code.Unimplemented:
-      return { kind: 'refused', sentence }
+      return { kind: 'rejected', message }
     case Code.Unavailable:
     case Code.Aborted:
     case Code.ResourceExhausted:
       // A replica returns these codes only if nothing changed, and a failed connection means that nothing was
       // sent.
-      return { kind: 'later', sentence }
+      return { kind: 'retry', message }
     default:
-      return { kind: 'unknown', sentence }
+      return { kind: 'unknown', message }
   }
 }
 
@@ -164,19 +164,19 @@ export const reportOf = (s: StatusResponse): MemberReport => {
     name: s.name,
     version: s.version,
     ready: s.ready,
-    notReady: s.notReady,
-    birthAwaits: s.bootstrapPendingReason,
+    notReadyReason: s.notReady,
+    bootstrapPendingReason: s.bootstrapPendingReason,
     draining: s.draining,
     networkKeys: s.networkKeys,
     clusterID: raft?.clusterId ?? '',
     memberID: String(raft?.memberId ?? 0n),
-    leads: raft?.role === Role.LEADER,
+    isLeader: raft?.role === Role.LEADER,
     leaderID: String(raft?.leaderId ?? 0n),
     term: number(raft?.term),
     commitIndex: number(raft?.commitIndex),
     lastIndex: number(raft?.lastIndex),
-    changing: (raft?.changing ?? false) || (raft?.joint ?? false),
-    awaits: raft?.pendingReason ?? '',
+    membershipChanging: (raft?.changing ?? false) || (raft?.joint ?? false),
+    pendingReason: raft?.pendingReason ?? '',
     removed: raft?.removed ?? '',
     members: (raft?.members ?? []).map(
       (m): RaftMember => ({
@@ -186,25 +186,25 @@ export const reportOf = (s: StatusResponse): MemberReport => {
         // A member that is still receiving a snapshot is further behind than its lag shows, and must not be
         // promoted yet.
         lag: m.lag === undefined || receivingSnapshot.has(m.id) ? null : Number(m.lag),
-        heardMsAgo: m.self ? 0 : (m.heardMsAgo ?? null),
+        lastContactMsAgo: m.self ? 0 : (m.heardMsAgo ?? null),
         replaces: String(m.replaces),
-        diskFails: m.diskFails,
+        diskFailing: m.diskFails,
         draining: m.draining,
       }),
     ),
     // Needs two samples, so `liveMembers` fills it in.
     announcesPerSecond: 0,
     announces: number(load?.announces),
-    announcesPrivate: number(load?.announcesPrivate),
+    privateAnnounces: number(load?.announcesPrivate),
     torrents: number(table?.torrents),
     peers: number(table?.peers),
-    tableShare: utilizationOf(table),
+    tableUsage: utilizationOf(table),
     diskFull: disk?.full ?? false,
-    xdpFault: xdpErrorOf(s.warnings),
-    certificates: s.certificates.map(({ use, expiresAt, error: fault }) => ({
+    xdpError: xdpErrorOf(s.warnings),
+    certificates: s.certificates.map(({ use, expiresAt, error }) => ({
       purpose: use === 'replica' ? 'replica-tls' : 'tls',
       expiresMs: Number(expiresAt) * 1000,
-      fault,
+      error,
     })),
   }
 }

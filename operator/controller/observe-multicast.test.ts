@@ -6,7 +6,7 @@ import type { KubeObject } from '../api/clients.ts'
 import type { ObservedMulticast, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
 import { SIDECAR } from '../resources/sidecar.ts'
-import { type TestWorld, testWorld } from './context.case.ts'
+import { type TestContext, testContext } from './context.case.ts'
 import { observeMulticast } from './observe-multicast.ts'
 import { observePod } from './observe-objects.ts'
 
@@ -34,7 +34,7 @@ const replica = (
 const SET = { uid: 's', replicas: 3, size: 3, revision: 'r', deleting: false } as const
 
 const seenBy = async (
-  w: TestWorld,
+  w: TestContext,
   spec: TrackerClusterSpec,
   set: ObservedStatefulSet | null = null,
   own: readonly KubeObject[] = [],
@@ -53,15 +53,15 @@ const seenBy = async (
     spec,
   }
   const at = { pod: '', podUid: '', ip: '10.0.0.1', namespace: 'ns', cluster: 'demo', tls: false }
-  const pods = own.map((object) => ({ seen: observePod('demo', object)!, object, at }))
+  const pods = own.map((object) => ({ observed: observePod('demo', object)!, object, at }))
   return observeMulticast(w, resource, set, pods)
 }
 const ON = { multicast: { enabled: true } } as const
 
 test('node eligibility considers cordons, taints, the node selector and ports used by other clusters', async () => {
-  const w = testWorld()
+  const w = testContext()
   w.server.create(replica('other-0', 'other', 'held', []))
-  w.wide.Node = [
+  w.clusterScoped.Node = [
     node('free'),
     node('cordoned', { unschedulable: true }),
     node('ours', { unschedulable: true }),
@@ -73,24 +73,24 @@ test('node eligibility considers cordons, taints, the node selector and ports us
   const own = [replica('demo-0', 'demo', 'ours', ['tracker', SIDECAR])]
   const seen = await seenBy(w, ON, null, own)
   assert.equal(seen?.nodes, 4, 'free, ours, hinted, away')
-  assert.deepEqual(seen.holders, ['ns/other'])
-  assert.deepEqual(seen.sidecars, [{ ordinal: 0, fault: '' }])
+  assert.deepEqual(seen.portUsers, ['ns/other'])
+  assert.deepEqual(seen.sidecars, [{ ordinal: 0, error: '' }])
   const tolerations = [{ key: 'node-role.kubernetes.io/control-plane', operator: 'Exists' }]
   assert.equal((await seenBy(w, { ...ON, pod: { tolerations } }, null, own))?.nodes, 5)
   assert.equal((await seenBy(w, { ...ON, pod: { nodeSelector: { disk: 'ssd' } } }, null, own))?.nodes, 1)
 })
 
 test('nodes are read only when needed, and are unknown if access is forbidden', async () => {
-  const w = testWorld()
+  const w = testContext()
   const requestedKinds: string[] = []
-  const { look } = w.api
+  const { readClusterScoped } = w.api
   const counting = {
     ...w,
     api: {
       ...w.api,
-      look(...of: Parameters<typeof look>) {
+      readClusterScoped(...of: Parameters<typeof readClusterScoped>) {
         requestedKinds.push(of[0])
-        return look(...of)
+        return readClusterScoped(...of)
       },
     },
   }
@@ -120,9 +120,9 @@ test('nodes are read only when needed, and are unknown if access is forbidden', 
 })
 
 test('reports the Pod Security level of the namespace and an older cluster with the same group', async () => {
-  const w = testWorld()
+  const w = testContext()
   const labels = { 'pod-security.kubernetes.io/enforce': 'baseline' }
-  w.wide.Namespace = [{ apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'ns', labels } }]
+  w.clusterScoped.Namespace = [{ apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'ns', labels } }]
   const other = (name: string, createdAt: string, group?: string): void => {
     w.now = Date.parse(createdAt)
     w.server.create({
@@ -135,7 +135,7 @@ test('reports the Pod Security level of the namespace and an older cluster with 
   other('younger', '2030-01-01T00:00:00Z')
   other('elsewhere', '2020-01-01T00:00:00Z', '239.1.1.1:5556')
   const before = await seenBy(w, ON)
-  assert.deepEqual([before?.podSecurity, before?.rival], ['baseline', ''])
+  assert.deepEqual([before?.podSecurity, before?.conflictingCluster], ['baseline', ''])
   other('older', '2020-01-01T00:00:00Z')
-  assert.equal((await seenBy(w, ON))?.rival, 'far/older')
+  assert.equal((await seenBy(w, ON))?.conflictingCluster, 'far/older')
 })

@@ -8,7 +8,7 @@ import { CLUSTER_LABEL, PART_LABEL } from '../api/labels.ts'
 import type { ObservedMulticast, ObservedPod, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { SIDECAR } from '../resources/sidecar.ts'
-import { memoryOf, type World } from './context.ts'
+import { clusterStateOf, type ReconcileContext } from './context.ts'
 
 const POD_SECURITY_LABEL = 'pod-security.kubernetes.io/enforce'
 /** How long nodes and the namespace are cached. */
@@ -19,34 +19,34 @@ const ENVIRONMENT_TTL_MS = 15_000
  * their addresses.
  */
 export const observeMulticast = async (
-  world: World,
+  context: ReconcileContext,
   resource: TrackerCluster,
   set: ObservedStatefulSet | null,
   pods: readonly {
-    readonly seen: ObservedPod
+    readonly observed: ObservedPod
     readonly object: KubeObject
     readonly at: MemberAddress | null
   }[],
 ): Promise<ObservedMulticast | null> => {
-  const spec = withDefaults(resource.spec, world.version)
+  const spec = withDefaults(resource.spec, context.version)
   if (!spec.multicast.enabled) return null
   const maxReplicas = spec.autoscaling?.max ?? spec.replicas
   const needsNodes = set?.multicast !== true || maxReplicas > set.size
-  const environment = needsNodes ? await environmentOf(world, resource) : { nodes: null, podSecurity: '' }
-  const others = holdersOf(world, resource)
-  const sidecars = pods.flatMap(({ seen, object, at }) => {
+  const environment = needsNodes ? await environmentOf(context, resource) : { nodes: null, podSecurity: '' }
+  const others = holdersOf(context, resource)
+  const sidecars = pods.flatMap(({ observed, object, at }) => {
     const { containers = [] } = (object.spec ?? {}) as { containers?: readonly { name: string }[] }
-    return containers.some((c) => c.name === SIDECAR) ? [{ ordinal: seen.ordinal, at }] : []
+    return containers.some((c) => c.name === SIDECAR) ? [{ ordinal: observed.ordinal, at }] : []
   })
   return {
     nodes: environment.nodes === null ? null : eligibleNodes(environment.nodes, spec, pods, others).length,
-    holders: [...new Set(others.map((o) => o.cluster))],
-    rival: conflictingCluster(world, resource, spec.multicast.group),
+    portUsers: [...new Set(others.map((o) => o.cluster))],
+    conflictingCluster: conflictingCluster(context, resource, spec.multicast.group),
     podSecurity: environment.podSecurity,
     sidecars: await Promise.all(
       sidecars.map(async ({ ordinal, at }) => ({
         ordinal,
-        fault: at === null ? 'its pod has no IP address yet' : await world.members.sidecar(at),
+        error: at === null ? 'its pod has no IP address yet' : await context.members.sidecar(at),
       })),
     ),
   }
@@ -54,14 +54,18 @@ export const observeMulticast = async (
 
 type Environment = { readonly nodes: readonly KubeObject[] | null; readonly podSecurity: string }
 
-const environmentOf = async (world: World, resource: TrackerCluster): Promise<Environment> => {
-  const memory = memoryOf(world, resource)
-  if (memory.ground !== null && world.nowMs() - memory.ground.atMs < ENVIRONMENT_TTL_MS) return memory.ground
+const environmentOf = async (context: ReconcileContext, resource: TrackerCluster): Promise<Environment> => {
+  const state = clusterStateOf(context, resource)
+  if (state.environment !== null && context.nowMs() - state.environment.atMs < ENVIRONMENT_TTL_MS)
+    return state.environment
   const { namespace } = resource.metadata
-  const [nodes, own] = await Promise.all([world.api.look('Node'), world.api.look('Namespace', namespace)])
+  const [nodes, own] = await Promise.all([
+    context.api.readClusterScoped('Node'),
+    context.api.readClusterScoped('Namespace', namespace),
+  ])
   const podSecurity = own?.[0]?.metadata.labels?.[POD_SECURITY_LABEL] ?? ''
-  memory.ground = { nodes, podSecurity, atMs: world.nowMs() }
-  return memory.ground
+  state.environment = { nodes, podSecurity, atMs: context.nowMs() }
+  return state.environment
 }
 
 type Holder = { readonly cluster: string; readonly node: string }
@@ -70,7 +74,7 @@ type Holder = { readonly cluster: string; readonly node: string }
  * Returns the replicas of other clusters that use host networking. They need the same ports as this cluster's
  * replicas.
  */
-const holdersOf = ({ api }: World, { metadata }: TrackerCluster): Holder[] =>
+const holdersOf = ({ api }: ReconcileContext, { metadata }: TrackerCluster): Holder[] =>
   api.list('Pod', null, { [PART_LABEL]: 'replica' }).flatMap((pod) => {
     const { hostNetwork, nodeName = '' } = (pod.spec ?? {}) as { hostNetwork?: boolean; nodeName?: string }
     const cluster = pod.metadata.labels?.[CLUSTER_LABEL] ?? ''
@@ -84,7 +88,11 @@ const holdersOf = ({ api }: World, { metadata }: TrackerCluster): Holder[] =>
  * Returns the cluster that has a prior claim to the group, or ''. The older cluster wins, and ties are broken
  * by name.
  */
-const conflictingCluster = ({ api, version }: World, { metadata }: TrackerCluster, group: string): string => {
+const conflictingCluster = (
+  { api, version }: ReconcileContext,
+  { metadata }: TrackerCluster,
+  group: string,
+): string => {
   const rank = (m: KubeObject['metadata']): string => `${m.creationTimestamp} ${m.namespace}/${m.name}`
   const older = api.list('TrackerCluster', null).find((other) => {
     const { multicast } = withDefaults((other as unknown as TrackerCluster).spec, version)
@@ -107,16 +115,18 @@ const TRANSIENT_TAINT = /^node\.kubernetes\.io\/(not-ready|unreachable|\w+-press
 const eligibleNodes = (
   nodes: readonly KubeObject[],
   { pod }: Pick<ResolvedSpec, 'pod'>,
-  own: readonly { readonly seen: Pick<ObservedPod, 'node'> }[],
+  own: readonly { readonly observed: Pick<ObservedPod, 'node'> }[],
   others: readonly Holder[],
 ): KubeObject[] =>
   nodes.filter(({ metadata, spec = {} }) => {
     if (others.some((o) => o.node === metadata.name)) return false
-    if (own.some(({ seen }) => seen.node === metadata.name)) return true
+    if (own.some(({ observed }) => observed.node === metadata.name)) return true
     const { unschedulable = false, taints = [] } = spec as NodeSpec
     const selected = Object.entries(pod.nodeSelector).every(([k, v]) => metadata.labels?.[k] === v)
-    const barred = taints.filter((t) => t.effect !== 'PreferNoSchedule' && !TRANSIENT_TAINT.test(t.key))
-    return !unschedulable && selected && barred.every((t) => pod.tolerations.some((one) => tolerates(one, t)))
+    const excluded = taints.filter((t) => t.effect !== 'PreferNoSchedule' && !TRANSIENT_TAINT.test(t.key))
+    return (
+      !unschedulable && selected && excluded.every((t) => pod.tolerations.some((one) => tolerates(one, t)))
+    )
   })
 
 const tolerates = ({ key, operator = 'Equal', value = '', effect = '' }: Toleration, taint: Taint): boolean =>

@@ -2,20 +2,12 @@
 // replica's status API. If a replica does not respond, its last report is used together with its age.
 
 import { hkdfSync } from 'node:crypto'
-import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
+import { networkKeyId, networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import type { Api, KubeObject, MemberAddress } from '../api/clients.ts'
 import { withDefaults, withRepository } from '../api/defaults.ts'
 import { CLUSTER_LABEL, identity } from '../api/labels.ts'
 import { configName, keyName, udpName } from '../api/names.ts'
-import type {
-  Drift,
-  ObjectKind,
-  Observed,
-  ObservedCertificate,
-  ObservedKey,
-  ObservedMember,
-  ObservedPod,
-} from '../api/observed.ts'
+import type { Drift, ObjectKind, Observed, ObservedCertificate, ObservedKey, ObservedMember, ObservedPod } from '../api/observed.ts'
 import type { Decisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { decide } from '../plan/decisions.ts'
@@ -25,45 +17,37 @@ import { difference } from '../resources/drift.ts'
 import { desiredObjects, type ExistingState, type Generators } from '../resources/objects.ts'
 import { keysOf } from '../resources/secret.ts'
 import { volumeTemplateOf } from '../resources/statefulset.ts'
-import { type ClusterMemory, memoryOf, type World } from './context.ts'
 import { observeMulticast } from './observe-multicast.ts'
-import {
-  observeClaim,
-  observeJob,
-  observePod,
-  observeReplicaService,
-  observeService,
-  observeStatefulSet,
-  readyEndpoints,
-} from './observe-objects.ts'
+import { observeClaim, observeJob, observePod, observeReplicaService, observeService, observeStatefulSet, readyEndpoints } from './observe-objects.ts'
+import { type ClusterState, clusterStateOf, type ReconcileContext } from './context.ts'
 
 const SERVICE_OF_SLICE = 'kubernetes.io/service-name'
 
-export const observe = async (world: World, cluster: TrackerCluster): Promise<Observed> => {
-  const { api, version, repository } = world
+export const observe = async (context: ReconcileContext, cluster: TrackerCluster): Promise<Observed> => {
+  const { api, version, repository } = context
   const resource = withRepository(cluster, repository)
   const { name, namespace } = resource.metadata
-  const memory = memoryOf(world, resource)
+  const state = clusterStateOf(context, resource)
   const replicas = identity(name, 'replica')
   const set = ownObject(api, resource, 'StatefulSet', name)
   const config = ownObject(api, resource, 'ConfigMap', configName(name))
   const pods = api
     .list('Pod', namespace, replicas)
     .filter((p) => isControlledBy(p, set?.metadata.uid ?? null))
-  const key = await readKey(api, resource, memory)
-  const certificates = await readCertificates(api, resource, memory)
+  const key = await readKey(api, resource, state)
+  const certificates = await readCertificates(api, resource, state)
   const observedPods = pods.flatMap((p) => observePod(name, p) ?? [])
   const observedSet = set === null ? null : observeStatefulSet(set)
-  const placed = observedPods.map((seen) => {
-    const object = pods.find((p) => p.metadata.uid === seen.uid)!
-    return { seen, object, at: addressOf(resource, object) }
+  const placed = observedPods.map((observed) => {
+    const object = pods.find((p) => p.metadata.uid === observed.uid)!
+    return { observed, object, at: addressOf(resource, object) }
   })
   const read = {
     resource,
     // Check staleness before querying the replicas. The caches may catch up in the meantime, but the objects
     // read above would still be stale.
-    stale: staleness(world, memory),
-    failure: memory.failure,
+    stale: staleness(context, state),
+    failure: state.failure,
     config: config === null ? null : readConfig(config),
     key,
     certificates,
@@ -75,7 +59,7 @@ export const observe = async (world: World, cluster: TrackerCluster): Promise<Ob
     services: (['udp', 'http'] as const).flatMap((part) =>
       api.list('Service', namespace, identity(name, part)).map((s) => observeService(s, part)),
     ),
-    ownServices: (['own-udp', 'own-http'] as const).flatMap((part) =>
+    replicaServices: (['own-udp', 'own-http'] as const).flatMap((part) =>
       api
         .list('Service', namespace, identity(name, part))
         .filter((s) => isControlledBy(s, resource.metadata.uid))
@@ -84,8 +68,8 @@ export const observe = async (world: World, cluster: TrackerCluster): Promise<Ob
     jobs: api.list('Job', namespace, identity(name, 'job')).flatMap((j) => observeJob(j) ?? []),
   }
   const [members, multicast] = await Promise.all([
-    queryMembers(world, resource, pods, observedPods, memory),
-    observeMulticast(world, resource, observedSet, placed),
+    queryMembers(context, resource, pods, observedPods, state),
+    observeMulticast(context, resource, observedSet, placed),
   ])
   const seen: Omit<Observed, 'drift'> = {
     ...read,
@@ -96,13 +80,13 @@ export const observe = async (world: World, cluster: TrackerCluster): Promise<Ob
     ),
     version,
   }
-  return { ...seen, drift: drift(world, resource, decide(seen)) }
+  return { ...seen, drift: drift(context, resource, decide(seen)) }
 }
 
-const staleness = (world: World, memory: ClusterMemory): string | null => {
-  const silent = world.api.silent()
-  if (silent !== null) return `${silent} (its watch is stalled)`
-  return memory.written.behind(world.api, world.nowMs())
+const staleness = (context: ReconcileContext, state: ClusterState): string | null => {
+  const stalled = context.api.stalledKind()
+  if (stalled !== null) return `${stalled} (its watch is stalled)`
+  return state.written.pendingWrite(context.api, context.nowMs())
 }
 
 /**
@@ -134,7 +118,7 @@ const isControlledBy = (object: KubeObject, uid: string | null): boolean => {
   return owner === undefined || owner.uid === uid
 }
 
-/** Returns the existing state that desired/ must carry over. */
+/** Returns the existing state that resources/ must carry over. */
 export const existingState = (api: Api, resource: TrackerCluster): ExistingState => {
   const { name } = resource.metadata
   const set = ownObject(api, resource, 'StatefulSet', name)
@@ -143,8 +127,8 @@ export const existingState = (api: Api, resource: TrackerCluster): ExistingState
     volumeTemplate: set === null ? null : volumeTemplateOf(set),
     keys: secret === null ? null : keysOf(secret, withDefaults(resource.spec, '').networkKey.key),
     certificates: new Map(
-      requiredCertificates(name, withDefaults(resource.spec, '')).flatMap(({ made, secretName }) => {
-        const existing = made ? ownObject(api, resource, 'Secret', secretName) : null
+      requiredCertificates(name, withDefaults(resource.spec, '')).flatMap(({ generated, secretName }) => {
+        const existing = generated ? ownObject(api, resource, 'Secret', secretName) : null
         const kept = existing === null ? null : storedCertificate(existing)
         return kept === null ? [] : [[secretName, kept] as const]
       }),
@@ -158,11 +142,15 @@ const PLACEHOLDER_GENERATORS: Pick<Generators, 'key' | 'certificate'> = {
   certificate: () => ({ ca: '', caKey: '', cert: '', key: '', renewMs: 0 }),
 }
 
-const drift = ({ api, version, nowMs }: World, resource: TrackerCluster, decided: Decisions): Drift[] => {
+const drift = (
+  { api, version, nowMs }: ReconcileContext,
+  resource: TrackerCluster,
+  decisions: Decisions,
+): Drift[] => {
   const desired = desiredObjects(
     resource,
     withDefaults(resource.spec, version),
-    decided,
+    decisions,
     existingState(api, resource),
     {
       ...PLACEHOLDER_GENERATORS,
@@ -184,20 +172,20 @@ const drift = ({ api, version, nowMs }: World, resource: TrackerCluster, decided
 const readKey = async (
   api: Api,
   resource: TrackerCluster,
-  memory: ClusterMemory,
+  state: ClusterState,
 ): Promise<ObservedKey | null> => {
   const { name, namespace } = resource.metadata
   const { secretName, key } = withDefaults(resource.spec, '').networkKey
-  const made = secretName === undefined
-  const secret = made
+  const generated = secretName === undefined
+  const secret = generated
     ? await ownSecret(api, resource, keyName(name))
     : await api.get('Secret', namespace, secretName)
   if (secret === null) return null
   const { lines, rotation, phase } = keysOf(secret, key)
-  if (lines.length > 0) memory.keys = lines
+  if (lines.length > 0) state.keys = lines
   return {
     secretName: secret.metadata.name,
-    made,
+    generated,
     names: lines.map((line) => networkKeyId(line, hkdfSync)),
     rotation,
     phase,
@@ -207,20 +195,20 @@ const readKey = async (
 const readCertificates = async (
   api: Api,
   resource: TrackerCluster,
-  memory: ClusterMemory,
+  state: ClusterState,
 ): Promise<ObservedCertificate[]> => {
   const { name, namespace } = resource.metadata
   const desired = requiredCertificates(name, withDefaults(resource.spec, ''))
   return await Promise.all(
-    desired.map(async ({ purpose, secretName, made }) => {
-      const secret = made
+    desired.map(async ({ purpose, secretName, generated }) => {
+      const secret = generated
         ? await ownSecret(api, resource, secretName)
         : await api.get('Secret', namespace, secretName)
-      if (purpose === 'tls') pinCertificate(memory, secret?.data?.['tls.crt'])
-      const lacking = entriesOf(purpose).filter((entry) => (secret?.data?.[entry] ?? '') === '')
-      const fault =
-        secret === null ? 'does not exist' : lacking.length === 0 ? '' : `has no ${lacking.join(', ')}`
-      return { purpose, secretName, made, fault }
+      if (purpose === 'tls') pinCertificate(state, secret?.data?.['tls.crt'])
+      const missing = entriesOf(purpose).filter((entry) => (secret?.data?.[entry] ?? '') === '')
+      const error =
+        secret === null ? 'does not exist' : missing.length === 0 ? '' : `has no ${missing.join(', ')}`
+      return { purpose, secretName, generated, error }
     }),
   )
 }
@@ -229,50 +217,57 @@ const readCertificates = async (
  * Pins the Secret's certificate for connections to replicas. The previous two stay pinned, because a pod may
  * still present one of them.
  */
-const pinCertificate = (memory: ClusterMemory, encoded: string | undefined): void => {
+const pinCertificate = (state: ClusterState, encoded: string | undefined): void => {
   if (encoded === undefined || encoded === '') return
   const [leaf = ''] = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/.exec(atob(encoded)) ?? []
-  if (leaf !== '' && memory.certificates[0] !== leaf)
-    memory.certificates = [leaf, ...memory.certificates.filter((c) => c !== leaf)].slice(0, 3)
+  if (leaf !== '' && state.certificates[0] !== leaf)
+    state.certificates = [leaf, ...state.certificates.filter((c) => c !== leaf)].slice(0, 3)
 }
 
 const queryMembers = async (
-  world: World,
+  context: ReconcileContext,
   resource: TrackerCluster,
   pods: readonly KubeObject[],
   observedPods: readonly ObservedPod[],
-  memory: ClusterMemory,
+  state: ClusterState,
 ): Promise<ObservedMember[]> => {
   const names = new Set(observedPods.map((p) => p.name))
-  for (const name of memory.heard.keys()) if (!names.has(name)) memory.heard.delete(name)
+  for (const name of state.lastReports.keys()) if (!names.has(name)) state.lastReports.delete(name)
   const queries = observedPods.map(async (pod): Promise<ObservedMember> => {
     const address = addressOf(resource, pods.find((p) => p.metadata.uid === pod.uid)!)
-    if (address !== null && pod.phase === 'Running') await queryMember(world, address, memory)
-    const heard = memory.heard.get(pod.name)
+    if (address !== null && pod.phase === 'Running') await queryMember(context, address, state)
+    const lastReports = state.lastReports.get(pod.name)
     return {
       pod: pod.name,
       ordinal: pod.ordinal,
-      podUid: heard?.podUid ?? pod.uid,
-      ageMs: heard?.report == null ? Number.POSITIVE_INFINITY : Math.max(0, world.nowMs() - heard.atMs),
-      report: heard?.report ?? null,
-      error: heard?.error ?? 'the pod is not running',
+      podUid: lastReports?.podUid ?? pod.uid,
+      ageMs:
+        lastReports?.report == null
+          ? Number.POSITIVE_INFINITY
+          : Math.max(0, context.nowMs() - lastReports.atMs),
+      report: lastReports?.report ?? null,
+      error: lastReports?.error ?? 'the pod is not running',
     }
   })
   return Promise.all(queries)
 }
 
-const queryMember = async (world: World, address: MemberAddress, memory: ClusterMemory): Promise<void> => {
+const queryMember = async (
+  context: ReconcileContext,
+  address: MemberAddress,
+  state: ClusterState,
+): Promise<void> => {
   try {
-    const report = await world.members.status(address)
-    memory.heard.set(address.pod, { podUid: address.podUid, report, atMs: world.nowMs(), error: '' })
+    const report = await context.members.status(address)
+    state.lastReports.set(address.pod, { podUid: address.podUid, report, atMs: context.nowMs(), error: '' })
   } catch (cause) {
-    const before = memory.heard.get(address.pod)
+    const before = state.lastReports.get(address.pod)
     const error = cause instanceof Error ? cause.message : String(cause)
-    memory.heard.set(
+    state.lastReports.set(
       address.pod,
       before?.podUid === address.podUid
         ? { ...before, error }
-        : { podUid: address.podUid, report: null, atMs: world.nowMs(), error },
+        : { podUid: address.podUid, report: null, atMs: context.nowMs(), error },
     )
   }
 }

@@ -10,7 +10,7 @@ const MAX_REPORTED_ERRORS = 5
 export type DesiredList =
   /** `hashes` are sorted, unique and 40 hexadecimal digits each. */
   | { readonly kind: 'list'; readonly hashes: readonly string[] }
-  | { readonly kind: 'fault'; readonly message: string }
+  | { readonly kind: 'error'; readonly message: string }
 
 /**
  * Returns the policy's list or a validation error. `texts` holds the entries of the referenced ConfigMap by
@@ -38,13 +38,13 @@ export const desiredList = (
   if (errors.length > 0) {
     const more = errors.length > MAX_REPORTED_ERRORS ? ` and ${errors.length - MAX_REPORTED_ERRORS} more` : ''
     return {
-      kind: 'fault',
+      kind: 'error',
       message: `the list was not changed: ${errors.slice(0, MAX_REPORTED_ERRORS).join('; ')}${more}`,
     }
   }
   if (found.size === 0 && list === 'Allow')
     return {
-      kind: 'fault',
+      kind: 'error',
       message: 'an empty allow list would reject every torrent: delete the policy to allow all torrents',
     }
   return { kind: 'list', hashes: [...found].sort() }

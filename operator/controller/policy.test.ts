@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TorrentPolicy } from '../api/types.ts'
-import type { Lists, ObservedAccessList } from './access-lists.ts'
-import { putCluster, putPods, type TestWorld, testWorld } from './context.case.ts'
+import type { AccessLists, ObservedAccessList } from './access-lists.ts'
+import { putCluster, putPods, type TestContext, testContext } from './context.case.ts'
 import { reconcilePolicy } from './policy.ts'
 import { desiredList } from './policy-list.ts'
 
@@ -16,11 +16,11 @@ const B = 'b'.repeat(40)
 const replicas = (linked: () => readonly string[]) => {
   const off: ObservedAccessList = { active: false, revision: 0, hashes: [] }
   const at = new Map<string, ObservedAccessList>()
-  const asked: string[] = []
+  const requests: string[] = []
   const write = (leader: string, seen: ObservedAccessList): void => {
     for (const pod of [leader, ...linked()]) at.set(pod, seen)
   }
-  const lists: Lists = {
+  const lists: AccessLists = {
     async read(address, list) {
       assert.equal(list, 'Deny')
       return at.get(address.pod) ?? off
@@ -28,21 +28,21 @@ const replicas = (linked: () => readonly string[]) => {
     async replace(address, _list, hashes, revision) {
       const before = at.get(address.pod) ?? off
       assert.equal(revision, before.revision)
-      asked.push(`${address.pod} replace ${hashes.length}`)
+      requests.push(`${address.pod} replace ${hashes.length}`)
       write(address.pod, { active: true, revision: revision + 1, hashes: [...hashes] })
       return revision + 1
     },
-    async off(address) {
-      asked.push(`${address.pod} off`)
+    async disable(address) {
+      requests.push(`${address.pod} off`)
       write(address.pod, off)
     },
     settings: async () => ({ allowPrivate: 'auto' }),
     setSettings: async () => {},
   }
-  return { lists, asked, at }
+  return { lists, asked: requests, at }
 }
 
-const put = ({ server }: TestWorld, name: string, spec: Partial<TorrentPolicy['spec']>): void => {
+const put = ({ server }: TestContext, name: string, spec: Partial<TorrentPolicy['spec']>): void => {
   server.create({
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TorrentPolicy',
@@ -50,17 +50,17 @@ const put = ({ server }: TestWorld, name: string, spec: Partial<TorrentPolicy['s
     spec: { clusterName: 'demo', list: 'Deny', ...spec },
   })
 }
-const statusOf = ({ server }: TestWorld, name: string): NonNullable<TorrentPolicy['status']> =>
+const statusOf = ({ server }: TestContext, name: string): NonNullable<TorrentPolicy['status']> =>
   (server.get('TorrentPolicy', 'ns', name) as unknown as TorrentPolicy).status!
-const readyCondition = (w: TestWorld, name: string): string => {
+const readyCondition = (w: TestContext, name: string): string => {
   const [c] = statusOf(w, name).conditions ?? []
   return `${c?.status} ${c?.reason}: ${c?.message}`
 }
 
 test('writes the list to the leader, counts the replicas that have it, and disables it on deletion', async () => {
-  const w = testWorld()
+  const w = testContext()
   let linked: string[] = ['demo-0']
-  const { lists, asked } = replicas(() => linked)
+  const { lists, asked: requests } = replicas(() => linked)
   putCluster(w, {}, { leader: 'demo-1' })
   putPods(w, 3)
   put(w, 'p', { infoHashes: [A], infoHashesFrom: { configMapName: 'more' } })
@@ -83,20 +83,20 @@ test('writes the list to the leader, counts the replicas that have it, and disab
   lists.replace({ pod: 'demo-1' } as never, 'Deny', [A, B], 1)
   await reconcilePolicy(w, lists, 'ns', 'p')
   assert.equal(readyCondition(w, 'p'), 'True Applied: 2 torrents, applied on 3 of 3 replicas')
-  asked.length = 0
+  requests.length = 0
   const { version } = { version: w.server.get('TorrentPolicy', 'ns', 'p')!.metadata.resourceVersion }
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.deepEqual(asked, [], 'nothing is written when nothing changes')
+  assert.deepEqual(requests, [], 'nothing is written when nothing changes')
   assert.equal(w.server.get('TorrentPolicy', 'ns', 'p')!.metadata.resourceVersion, version)
   w.server.delete('TorrentPolicy', 'ns', 'p', {})
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.deepEqual(asked, ['demo-1 off'])
+  assert.deepEqual(requests, ['demo-1 off'])
   assert.equal(w.server.get('TorrentPolicy', 'ns', 'p'), null)
 })
 
 test('the older of two policies for a list wins, and the newer takes over when it is deleted', async () => {
-  const w = testWorld()
-  const { lists, asked } = replicas(() => [])
+  const w = testContext()
+  const { lists, asked: requests } = replicas(() => [])
   putCluster(w, {}, { leader: 'demo-0' })
   putPods(w, 1)
   put(w, 'old', { infoHashes: [A] })
@@ -110,13 +110,13 @@ test('the older of two policies for a list wins, and the newer takes over when i
   )
   w.server.delete('TorrentPolicy', 'ns', 'old', {})
   for (const name of ['old', 'young']) await reconcilePolicy(w, lists, 'ns', name)
-  assert.deepEqual(asked, ['demo-0 replace 1', 'demo-0 replace 1'], 'never off between')
+  assert.deepEqual(requests, ['demo-0 replace 1', 'demo-0 replace 1'], 'never off between')
   assert.match(readyCondition(w, 'young'), /^True Applied/)
 })
 
 test('a policy reports a missing cluster or leader, and can be deleted after its cluster is gone', async () => {
-  const w = testWorld()
-  const { lists, asked } = replicas(() => [])
+  const w = testContext()
+  const { lists, asked: requests } = replicas(() => [])
   put(w, 'p', { infoHashes: [A] })
   await reconcilePolicy(w, lists, 'ns', 'p')
   assert.equal(readyCondition(w, 'p'), 'False NoCluster: TrackerCluster demo not found')
@@ -127,14 +127,14 @@ test('a policy reports a missing cluster or leader, and can be deleted after its
   w.server.delete('TrackerCluster', 'ns', 'demo', {})
   w.server.delete('TorrentPolicy', 'ns', 'p', {})
   assert.equal(await reconcilePolicy(w, lists, 'ns', 'p'), null)
-  assert.deepEqual(asked, [])
+  assert.deepEqual(requests, [])
 })
 
 test('an invalid entry rejects the whole list, and the error names its location', () => {
   const spec = { clusterName: 'demo', list: 'Deny' } as const
   const errorOf = (more: object, texts: Record<string, string> = {}): string => {
     const desired = desiredList({ ...spec, ...more }, texts)
-    return desired.kind === 'fault' ? desired.message : 'none'
+    return desired.kind === 'error' ? desired.message : 'none'
   }
   assert.match(errorOf({ infoHashes: [A, 'nonsense'] }), /spec\.infoHashes\[1\]: nonsense/)
   assert.match(errorOf({}, { list: `${A}\nzz` }), /list line 2: zz/)

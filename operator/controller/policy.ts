@@ -6,11 +6,11 @@ import { counted } from '@skep/wire/format.ts'
 import type { KubeObject, MemberAddress } from '../api/clients.ts'
 import type { Condition, TorrentPolicy, TrackerCluster } from '../api/types.ts'
 import { rfc3339 } from '../api/units.ts'
-import type { Lists, ObservedAccessList } from './access-lists.ts'
-import { replicasOf, type World } from './context.ts'
+import type { AccessLists, ObservedAccessList } from './access-lists.ts'
+import { type ReconcileContext, replicasOf } from './context.ts'
 import { addressOf } from './observe.ts'
 import { desiredList, precedingPolicy } from './policy-list.ts'
-import { writeIfNew } from './status.ts'
+import { writeStatusIfChanged } from './status.ts'
 
 const POLICY_FINALIZER = 'skep.dev/policy'
 const RETRY_MS = 5000
@@ -19,46 +19,46 @@ const RESYNC_MS = 60_000
 
 type ReadyState = { readonly ok: boolean; readonly reason: string; readonly message: string }
 type Outcome = {
-  readonly said: ReadyState
-  readonly more: Partial<NonNullable<TorrentPolicy['status']>>
-  readonly againMs: number
+  readonly ready: ReadyState
+  readonly extraStatus: Partial<NonNullable<TorrentPolicy['status']>>
+  readonly requeueMs: number
   /** The updated policy if this reconcile patched it, or null. */
   readonly written: KubeObject | null
 }
 
 /** Returns the requeue delay in milliseconds, or null if the policy was deleted. */
 export const reconcilePolicy = async (
-  world: World,
-  lists: Lists,
+  context: ReconcileContext,
+  lists: AccessLists,
   namespace: string,
   name: string,
 ): Promise<number | null> => {
-  const found = world.api.cached('TorrentPolicy', namespace, name)
+  const found = context.api.cached('TorrentPolicy', namespace, name)
   if (found === null) return null
   const policy = found as unknown as TorrentPolicy
-  const cluster = world.api.cached('TrackerCluster', namespace, policy.spec.clusterName)
+  const cluster = context.api.cached('TrackerCluster', namespace, policy.spec.clusterName)
   const resource = cluster === null ? null : (cluster as unknown as TrackerCluster)
-  if (policy.metadata.deletionTimestamp !== undefined) return await finalize(world, lists, policy, resource)
-  const { said, more, againMs, written } = await enforce(world, lists, policy, resource)
+  if (policy.metadata.deletionTimestamp !== undefined) return await finalize(context, lists, policy, resource)
+  const { ready, extraStatus, requeueMs, written } = await enforce(context, lists, policy, resource)
   const condition: Condition = {
     type: 'Ready',
-    status: said.ok ? 'True' : 'False',
-    reason: said.reason,
-    message: said.message,
+    status: ready.ok ? 'True' : 'False',
+    reason: ready.reason,
+    message: ready.message,
     observedGeneration: policy.metadata.generation,
-    lastTransitionTime: sinceOf(policy, said.ok) ?? rfc3339(world.nowMs()),
+    lastTransitionTime: sinceOf(policy, ready.ok) ?? rfc3339(context.nowMs()),
   }
-  const status = { ...more, observedGeneration: policy.metadata.generation, conditions: [condition] }
+  const status = { ...extraStatus, observedGeneration: policy.metadata.generation, conditions: [condition] }
   const before = policy.status?.conditions?.find((c) => c.type === 'Ready')
-  if (before?.reason !== said.reason)
-    await world.api.event({
-      about: found,
-      type: said.ok ? 'Normal' : 'Warning',
-      reason: said.reason,
-      message: said.message,
+  if (before?.reason !== ready.reason)
+    await context.api.event({
+      regarding: found,
+      type: ready.ok ? 'Normal' : 'Warning',
+      reason: ready.reason,
+      message: ready.message,
     })
-  await writeIfNew(world, written ?? found, status)
-  return againMs
+  await writeStatusIfChanged(context, written ?? found, status)
+  return requeueMs
 }
 
 const sinceOf = ({ status }: TorrentPolicy, ok: boolean): string | undefined => {
@@ -67,20 +67,20 @@ const sinceOf = ({ status }: TorrentPolicy, ok: boolean): string | undefined => 
 }
 
 const enforce = async (
-  world: World,
-  lists: Lists,
+  context: ReconcileContext,
+  lists: AccessLists,
   policy: TorrentPolicy,
   cluster: TrackerCluster | null,
 ): Promise<Outcome> => {
   const { namespace, finalizers = [] } = policy.metadata
-  const notReady = (reason: string, message: string, againMs = RETRY_MS): Outcome => ({
-    said: { ok: false, reason, message },
-    more: {},
-    againMs,
+  const notReady = (reason: string, message: string, requeueMs = RETRY_MS): Outcome => ({
+    ready: { ok: false, reason, message },
+    extraStatus: {},
+    requeueMs,
     written: null,
   })
   if (cluster === null) return notReady('NoCluster', `TrackerCluster ${policy.spec.clusterName} not found`)
-  const all = world.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
+  const all = context.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
   const preceding = precedingPolicy(policy, all)
   if (preceding !== null)
     return notReady(
@@ -88,22 +88,22 @@ const enforce = async (
       `the older TorrentPolicy ${preceding.metadata.name} already manages this list`,
       RESYNC_MS,
     )
-  const texts = await textsOf(world, policy)
+  const texts = await textsOf(context, policy)
   if (texts === null)
     return notReady(
       'NoConfigMap',
       `ConfigMap ${policy.spec.infoHashesFrom?.configMapName} or the requested entry was not found`,
     )
   const desired = desiredList(policy.spec, texts)
-  if (desired.kind === 'fault') return notReady('InvalidSpec', desired.message)
-  const replicas = addressesOf(world, cluster)
+  if (desired.kind === 'error') return notReady('InvalidSpec', desired.message)
+  const replicas = addressesOf(context, cluster)
   const leader = replicas.find((at) => at.pod === cluster.status?.leader)
   if (leader === undefined) return notReady('NoLeader', 'cannot update the list: the cluster has no leader')
   if (cluster.spec.paused === true) return notReady('Paused', 'the cluster is paused')
   // Add the finalizer before changing the list, so that deleting the policy always cleans up.
   const written = finalizers.includes(POLICY_FINALIZER)
     ? null
-    : await setFinalizers(world, policy, [...finalizers, POLICY_FINALIZER])
+    : await setFinalizers(context, policy, [...finalizers, POLICY_FINALIZER])
   const { list } = policy.spec
   const current = await lists.read(leader, list)
   const revision = isSame(current, desired.hashes)
@@ -114,13 +114,18 @@ const enforce = async (
   const appliedText = `${applied} of ${replicas.length}`
   const complete = applied === replicas.length
   return {
-    said: {
+    ready: {
       ok: complete,
       reason: complete ? 'Applied' : 'Propagating',
       message: `${counted(desired.hashes.length, 'torrent')}, applied on ${appliedText} replicas`,
     },
-    more: { entries: desired.hashes.length, revision, appliedReplicas: appliedText, inForce: appliedText },
-    againMs: complete ? RESYNC_MS : RETRY_MS,
+    extraStatus: {
+      entries: desired.hashes.length,
+      revision,
+      appliedReplicas: appliedText,
+      inForce: appliedText,
+    },
+    requeueMs: complete ? RESYNC_MS : RETRY_MS,
     written,
   }
 }
@@ -131,7 +136,7 @@ const isSame = (current: ObservedAccessList, desired: readonly string[]): boolea
   current.hashes.every((h, i) => h === desired[i])
 
 const textsOf = async (
-  { api }: World,
+  { api }: ReconcileContext,
   { metadata, spec }: TorrentPolicy,
 ): Promise<Readonly<Record<string, string>> | null> => {
   const from = spec.infoHashesFrom
@@ -144,16 +149,16 @@ const textsOf = async (
   return data[from.key] === undefined ? null : { [from.key]: data[from.key]! }
 }
 
-const addressesOf = ({ api }: World, cluster: TrackerCluster): MemberAddress[] =>
+const addressesOf = ({ api }: ReconcileContext, cluster: TrackerCluster): MemberAddress[] =>
   replicasOf(api, cluster).flatMap((pod) => addressOf(cluster, pod) ?? [])
 
 const setFinalizers = (
-  world: World,
+  context: ReconcileContext,
   policy: TorrentPolicy,
   finalizers: readonly string[],
 ): Promise<KubeObject> => {
   const { name, namespace, resourceVersion } = policy.metadata
-  return world.api.patchMetadata('TorrentPolicy', namespace, name, { finalizers, resourceVersion })
+  return context.api.patchMetadata('TorrentPolicy', namespace, name, { finalizers, resourceVersion })
 }
 
 /**
@@ -161,28 +166,30 @@ const setFinalizers = (
  * never applied.
  */
 const finalize = async (
-  world: World,
-  lists: Lists,
+  context: ReconcileContext,
+  lists: AccessLists,
   policy: TorrentPolicy,
   cluster: TrackerCluster | null,
 ): Promise<number | null> => {
   const { finalizers = [], namespace } = policy.metadata
   if (!finalizers.includes(POLICY_FINALIZER)) return null
   if (cluster !== null && cluster.metadata.deletionTimestamp === undefined) {
-    const others = (world.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]).filter(
+    const others = (
+      context.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
+    ).filter(
       (p) =>
         p.metadata.uid !== policy.metadata.uid &&
         p.metadata.deletionTimestamp === undefined &&
         p.spec.clusterName === policy.spec.clusterName &&
         p.spec.list === policy.spec.list,
     )
-    const leader = addressesOf(world, cluster).find((at) => at.pod === cluster.status?.leader)
+    const leader = addressesOf(context, cluster).find((at) => at.pod === cluster.status?.leader)
     if (leader === undefined) return RETRY_MS
     // If another policy exists for the list, leave the list enabled for it to take over.
-    if (others.length === 0) await lists.off(leader, policy.spec.list)
+    if (others.length === 0) await lists.disable(leader, policy.spec.list)
   }
   await setFinalizers(
-    world,
+    context,
     policy,
     finalizers.filter((f) => f !== POLICY_FINALIZER),
   )

@@ -3,34 +3,34 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Lists, ManagedSettings, ObservedAccessList } from './access-lists.ts'
-import { putCluster, putPods, testWorld } from './context.case.ts'
+import type { AccessLists, ManagedSettings, ObservedAccessList } from './access-lists.ts'
+import { putCluster, putPods, testContext } from './context.case.ts'
 import { syncSettings } from './settings.ts'
 
 const leader = () => {
   const settings: ManagedSettings = { allowPrivate: 'auto', passkeys: 'optional' }
-  const asked: string[] = []
+  const requests: string[] = []
   let networks: ObservedAccessList = { active: true, revision: 7, hashes: ['00'.repeat(20)] }
-  const lists: Pick<Lists, 'settings' | 'setSettings' | 'read' | 'replace'> = {
+  const lists: Pick<AccessLists, 'settings' | 'setSettings' | 'read' | 'replace'> = {
     settings: async () => settings,
     async setSettings(at, desired) {
-      asked.push(`${at.pod} ${JSON.stringify(desired)}`)
+      requests.push(`${at.pod} ${JSON.stringify(desired)}`)
       Object.assign(settings, desired)
     },
     read: async () => networks,
     async replace(_at, list, hashes, revision) {
       assert.deepEqual([list, revision], ['Networks', networks.revision])
-      asked.push(`${list} ${hashes.join(' ')}`)
+      requests.push(`${list} ${hashes.join(' ')}`)
       networks = { active: true, revision: revision + 1, hashes }
       return revision + 1
     },
   }
-  return { lists, asked }
+  return { lists, asked: requests }
 }
 
 test('the passkey mode and denied networks are set from the spec once', async () => {
-  const w = testWorld()
-  const { lists, asked } = leader()
+  const w = testContext()
+  const { lists, asked: requests } = leader()
   putCluster(
     w,
     { passkeys: 'required', denyNetworks: ['2001:db8::/32', '192.0.2.0/24', '192.0.2.0/24'] },
@@ -38,19 +38,19 @@ test('the passkey mode and denied networks are set from the spec once', async ()
   )
   putPods(w, 2)
   await syncSettings(w, lists, 'ns', 'demo')
-  assert.equal(asked[0], 'demo-1 {"passkeys":"required"}')
-  assert.match(asked[1]!, /^Networks 0000002020010db8[0]{24} 00000078[0]{20}ffffc0000200$/)
+  assert.equal(requests[0], 'demo-1 {"passkeys":"required"}')
+  assert.match(requests[1]!, /^Networks 0000002020010db8[0]{24} 00000078[0]{20}ffffc0000200$/)
   assert.ok(w.done.some((line) => line.includes('updated the deny list: 2 networks')))
   w.now += 120_000
   await syncSettings(w, lists, 'ns', 'demo')
-  assert.equal(asked.length, 2)
+  assert.equal(requests.length, 2)
 })
 
 test('settings that the spec omits keep their manually set values', async () => {
-  const w = testWorld()
-  const { lists, asked } = leader()
+  const w = testContext()
+  const { lists, asked: requests } = leader()
   putCluster(w, {}, { leader: 'demo-0', term: 3 })
   putPods(w, 1)
   await syncSettings(w, lists, 'ns', 'demo')
-  assert.deepEqual(asked, [])
+  assert.deepEqual(requests, [])
 })

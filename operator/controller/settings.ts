@@ -7,32 +7,32 @@ import { parseNetwork } from '@skep/wire/net/network.ts'
 import type { KubeObject, MemberAddress } from '../api/clients.ts'
 import { withDefaults } from '../api/defaults.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import type { Lists } from './access-lists.ts'
-import { memoryOf, replicasOf, type World } from './context.ts'
+import type { AccessLists } from './access-lists.ts'
+import { clusterStateOf, type ReconcileContext, replicasOf } from './context.ts'
 import { addressOf } from './observe.ts'
 
 /** Resync interval, which reverts changes made with `skep ctl settings`. */
 const RESYNC_MS = 60_000
 
 export const syncSettings = async (
-  world: World,
-  lists: Pick<Lists, 'settings' | 'setSettings' | 'read' | 'replace'>,
+  context: ReconcileContext,
+  lists: Pick<AccessLists, 'settings' | 'setSettings' | 'read' | 'replace'>,
   namespace: string,
   name: string,
 ): Promise<void> => {
-  const found = world.api.cached('TrackerCluster', namespace, name)
+  const found = context.api.cached('TrackerCluster', namespace, name)
   if (found === null || found.metadata.deletionTimestamp !== undefined) return
   const resource = found as unknown as TrackerCluster
   const { spec, status, metadata } = resource
   if (status?.leader === undefined || spec.paused === true || spec.hibernated === true) return
-  const memory = memoryOf(world, resource)
+  const state = clusterStateOf(context, resource)
   const of = `${metadata.generation} ${status.leader} ${status.term}`
-  const { settingsKept: before } = memory
-  if (before.of === of && world.nowMs() - before.atMs < RESYNC_MS) return
-  const pod = replicasOf(world.api, resource).find((p) => p.metadata.name === status.leader)
+  const { settingsSynced: before } = state
+  if (before.key === of && context.nowMs() - before.atMs < RESYNC_MS) return
+  const pod = replicasOf(context.api, resource).find((p) => p.metadata.name === status.leader)
   const at = pod === undefined ? null : addressOf(resource, pod)
   if (at === null) return
-  const { allowPrivate, passkeys } = withDefaults(spec, world.version)
+  const { allowPrivate, passkeys } = withDefaults(spec, context.version)
   // Settings that the spec omits are left to `skep ctl settings`.
   const desired = { allowPrivate, ...(passkeys === undefined ? {} : { passkeys }) }
   const current = await lists.settings(at)
@@ -41,15 +41,15 @@ export const syncSettings = async (
   )
   if (changed.length > 0) {
     await lists.setSettings(at, Object.fromEntries(changed.map((key) => [key, desired[key]])))
-    await world.api.event({
-      about: found,
+    await context.api.event({
+      regarding: found,
       type: 'Normal',
       reason: 'SettingChanged',
       message: `updated settings: ${changed.map((key) => `${key} is ${desired[key]}`).join(', ')}`,
     })
   }
-  await syncDeniedNetworks(world, lists, at, found, spec.denyNetworks)
-  memory.settingsKept = { of, atMs: world.nowMs() }
+  await syncDeniedNetworks(context, lists, at, found, spec.denyNetworks)
+  state.settingsSynced = { key: of, atMs: context.nowMs() }
 }
 
 /**
@@ -57,10 +57,10 @@ export const syncSettings = async (
  * access networks`.
  */
 const syncDeniedNetworks = async (
-  world: World,
-  lists: Pick<Lists, 'read' | 'replace'>,
+  context: ReconcileContext,
+  lists: Pick<AccessLists, 'read' | 'replace'>,
   at: MemberAddress,
-  about: KubeObject,
+  regarding: KubeObject,
   networks: readonly string[] | undefined,
 ): Promise<void> => {
   if (networks === undefined) return
@@ -70,5 +70,5 @@ const syncDeniedNetworks = async (
   if (seen.hashes.join() === hashes.join()) return
   await lists.replace(at, 'Networks', hashes, seen.revision)
   const message = `updated the deny list: ${counted(hashes.length, 'network')}`
-  await world.api.event({ about, type: 'Normal', reason: 'SettingChanged', message })
+  await context.api.event({ regarding, type: 'Normal', reason: 'SettingChanged', message })
 }

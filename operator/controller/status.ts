@@ -1,11 +1,11 @@
 // Writes a resource's status only if it changed, to avoid needless API requests and watch events.
 
 import type { KubeObject } from '../api/clients.ts'
-import type { World } from './context.ts'
+import type { ReconcileContext } from './context.ts'
 
 /** Returns the updated object, or null if the status was unchanged. */
-export const writeIfNew = async (
-  { api }: Pick<World, 'api'>,
+export const writeStatusIfChanged = async (
+  { api }: Pick<ReconcileContext, 'api'>,
   object: KubeObject,
   status: object,
 ): Promise<KubeObject | null> =>

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
 import { newQueue } from '../kube/queue.ts'
-import { keysToReconcile, work } from './workers.ts'
+import { keysToReconcile, startWorkers } from './workers.ts'
 
 const cluster = (more: object = {}): KubeObject => ({
   apiVersion: 'skep.dev/v1alpha1',
@@ -18,9 +18,9 @@ const owned = (labels: Record<string, string>): KubeObject => ({
 })
 
 test('a change to the spec or metadata triggers a reconcile, and a status change does not', () => {
-  const marks = new Map<string, string>()
+  const fingerprints = new Map<string, string>()
   const woken = (object: KubeObject, type: 'put' | 'gone' = 'put'): string[] =>
-    keysToReconcile('TrackerCluster', { type, object }, marks)
+    keysToReconcile('TrackerCluster', { type, object }, fingerprints)
   assert.deepEqual(woken(cluster()), ['TrackerCluster/ns/demo'])
   assert.deepEqual(woken(cluster({ resourceVersion: '2' })), [])
   assert.deepEqual(woken({ ...cluster(), status: { replicas: 3 } }), [])
@@ -31,7 +31,7 @@ test('a change to the spec or metadata triggers a reconcile, and a status change
   ])
     assert.deepEqual(woken(cluster(change)), ['TrackerCluster/ns/demo'])
   assert.deepEqual(woken(cluster(), 'gone'), ['TrackerCluster/ns/demo'])
-  assert.equal(marks.size, 0)
+  assert.equal(fingerprints.size, 0)
 })
 
 test('a change to an owned object triggers a reconcile of its owner', () => {
@@ -49,12 +49,12 @@ test('workers respect the concurrency limit, never share a key, and finish befor
   const now = new Set<string>()
   let maxConcurrent = 0
   let done = 0
-  const working = work(
+  const working = startWorkers(
     queue,
     2,
     {
       nowMs: () => performance.now(),
-      chance: () => 0.5,
+      random: () => 0.5,
       // No key in this test is delayed, so only an abort ends the wait.
       wait: (_, signal) =>
         new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true })),
@@ -72,13 +72,13 @@ test('workers respect the concurrency limit, never share a key, and finish befor
     () => assert.fail('no pass fails'),
   )
   for (const key of ['a', 'b', 'c', 'a']) queue.add(key, 0)
-  working.wake()
+  working.notify()
   while (done < 3) {
     await new Promise((resolve) => setImmediate(resolve))
     open.shift()?.()
   }
   queue.add('a', 0)
-  working.wake()
+  working.notify()
   while (!now.has('a')) await new Promise((resolve) => setImmediate(resolve))
   stop.abort()
   let ended = false

@@ -28,15 +28,15 @@ const CUSTOM_KINDS: readonly string[] = ['TrackerCluster', 'TorrentPolicy', 'Tra
 export const keysToReconcile = (
   kind: WatchedKind,
   { type, object }: Change,
-  marks: Map<string, string>,
+  fingerprints: Map<string, string>,
 ): Key[] => {
   const { namespace = '', name, labels = {} } = object.metadata
   if (CUSTOM_KINDS.includes(kind)) {
     const key = keyOf(kind, namespace, name)
-    const mark = type === 'gone' ? '' : markOf(object)
-    if (marks.get(key) === mark) return []
-    if (mark === '') marks.delete(key)
-    else marks.set(key, mark)
+    const fingerprint = type === 'gone' ? '' : fingerprintOf(object)
+    if (fingerprints.get(key) === fingerprint) return []
+    if (fingerprint === '') fingerprints.delete(key)
+    else fingerprints.set(key, fingerprint)
     return [key]
   }
   const keys: Key[] = []
@@ -47,7 +47,7 @@ export const keysToReconcile = (
   return keys
 }
 
-const markOf = ({ metadata }: KubeObject): string => {
+const fingerprintOf = ({ metadata }: KubeObject): string => {
   const { uid, generation, annotations, finalizers, deletionTimestamp } = metadata
   return JSON.stringify([uid, generation, annotations, finalizers, deletionTimestamp])
 }
@@ -56,24 +56,24 @@ const markOf = ({ metadata }: KubeObject): string => {
  * Runs reconciles until the signal is aborted and the running ones have finished. `pass` reconciles one key
  * and returns the requeue delay, or null to wait for the next event.
  */
-export const work = (
+export const startWorkers = (
   queue: Queue,
   workers: number,
   clock: Clock,
   signal: AbortSignal,
-  pass: (key: string) => Promise<number | null>,
+  reconcile: (key: string) => Promise<number | null>,
   onFailure: (key: string, error: unknown, waitMs: number) => void,
-): { wake(): void; readonly ended: Promise<void> } => {
+): { notify(): void; readonly ended: Promise<void> } => {
   let sleeping = new AbortController()
   const running = new Set<Promise<void>>()
-  const wake = (): void => sleeping.abort()
+  const notify = (): void => sleeping.abort()
   const one = async (key: string): Promise<void> => {
     try {
-      const requeueMs = await pass(key)
+      const requeueMs = await reconcile(key)
       if (requeueMs === null) queue.done(key, null)
       else queue.done(key, clock.nowMs() + requeueMs)
     } catch (error) {
-      onFailure(key, error, queue.failed(key, clock.nowMs(), clock.chance()))
+      onFailure(key, error, queue.failed(key, clock.nowMs(), clock.random()))
     }
   }
   const loop = async (): Promise<void> => {
@@ -83,7 +83,7 @@ export const work = (
       if (key !== null) {
         const done = one(key).then(() => {
           running.delete(done)
-          wake()
+          notify()
         })
         running.add(done)
         continue
@@ -95,5 +95,5 @@ export const work = (
     }
     await Promise.all(running)
   }
-  return { wake, ended: loop() }
+  return { notify, ended: loop() }
 }

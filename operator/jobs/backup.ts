@@ -119,9 +119,9 @@ const skep = (args: readonly string[]): Promise<{ code: number; text: string }> 
     const child = spawn(process.execPath, [SKEP, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
     let text = ''
     for (const stream of [child.stdout, child.stderr])
-      stream.on('data', (piece: Buffer) => {
-        text = (text + piece).slice(-4096)
-        process.stdout.write(piece)
+      stream.on('data', (chunk: Buffer) => {
+        text = (text + chunk).slice(-4096)
+        process.stdout.write(chunk)
       })
     child.on('error', reject)
     child.on('close', (code) => resolve({ code: code ?? FAILURE, text }))

@@ -21,13 +21,13 @@ const POLL_MS = 500
 /** The hooks' API client, output and timer. Tests replace them. */
 export type HookDependencies = {
   readonly kube: Pick<Kube, 'request'>
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
   readonly wait: (ms: number) => Promise<void>
 }
 
 const defaultDependencies = (): HookDependencies => ({
   kube: openKube(),
-  say: (line) => void process.stdout.write(`${line}\n`),
+  print: (line) => void process.stdout.write(`${line}\n`),
   wait: (ms) => sleep(ms),
 })
 
@@ -54,12 +54,12 @@ export type Definition = {
 /** Applies each CRD with server-side apply and waits until it is established. Returns an exit code. */
 export async function applyDefinitions(
   definitions: readonly Definition[],
-  { kube, say, wait }: HookDependencies,
+  { kube, print, wait }: HookDependencies,
 ): Promise<number> {
   for (const definition of definitions) {
     const { name } = definition.metadata
     if (definition.kind !== 'CustomResourceDefinition' || !name.endsWith(`.${GROUP}`)) {
-      say(`${name} is not a CustomResourceDefinition of ${GROUP}: no changes were made`)
+      print(`${name} is not a CustomResourceDefinition of ${GROUP}: no changes were made`)
       return FAILURE
     }
   }
@@ -79,10 +79,10 @@ export async function applyDefinitions(
         established(await kube.request({ method: 'GET', path })),
       ))
     ) {
-      say(`${name}: applied, but not established after ${ESTABLISH_TIMEOUT_MS / 1000} s`)
+      print(`${name}: applied, but not established after ${ESTABLISH_TIMEOUT_MS / 1000} s`)
       return FAILURE
     }
-    say(`${name}: up to date`)
+    print(`${name}: up to date`)
   }
   return OK
 }
@@ -110,7 +110,7 @@ export async function deleteCluster(
   name: string,
   hook: HookDependencies,
 ): Promise<number> {
-  const { kube, say, wait } = hook
+  const { kube, print, wait } = hook
   const path = pathOf('TrackerCluster', namespace, name)
   const read = (method: 'GET' | 'DELETE'): Promise<TrackerCluster | null> =>
     kube.request({ method, path }).then(
@@ -121,21 +121,21 @@ export async function deleteCluster(
       },
     )
   if ((await read('DELETE')) === null) {
-    say(`${namespace}/${name} not found`)
+    print(`${namespace}/${name} not found`)
     return OK
   }
   let lastPrinted = ''
   const gone = await until(DELETE_TIMEOUT_MS, wait, async () => {
     const left = await read('GET')
     const doing = left?.status?.lastStep?.message ?? 'waiting for the operator'
-    if (left !== null && doing !== lastPrinted) say((lastPrinted = doing))
+    if (left !== null && doing !== lastPrinted) print((lastPrinted = doing))
     return left === null
   })
   if (gone) {
-    say(`${namespace}/${name} deleted`)
+    print(`${namespace}/${name} deleted`)
     return OK
   }
-  say(
+  print(
     `${namespace}/${name} still exists after ${DELETE_TIMEOUT_MS / 1000} s. Check that the operator is running. ` +
       `To delete it without the operator: kubectl -n ${namespace} patch tc ${name} --type=merge -p '{"metadata":{"finalizers":null}}'`,
   )

@@ -7,7 +7,7 @@ import {
   ApiError,
   type ClusterScopedKind,
   CONFLICT,
-  type EventNote,
+  type EventRecord,
   FORBIDDEN,
   type KubeObject,
   NOT_FOUND,
@@ -18,12 +18,12 @@ import type { Kube } from './client.ts'
 import type { Clock } from './clock.ts'
 import { newEvents } from './events.ts'
 import { pathOf } from './kinds.ts'
-import { type Cache, type Change, newCache, SILENT_MS } from './watch.ts'
+import { type Cache, type Change, newCache, STALE_AFTER_MS } from './watch.ts'
 
 /** HTTP status of a validation failure. */
 const INVALID = 422
 
-const FIELD_OWNER = 'skep-operator'
+const FIELD_MANAGER = 'skep-operator'
 
 /** Custom resources are watched without a selector. All other kinds are filtered by the cluster label. */
 const CUSTOM_KINDS: readonly WatchedKind[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
@@ -44,11 +44,11 @@ export type LiveApi = Api & {
   /** Keeps the caches up to date until the signal is aborted. */
   run(signal: AbortSignal): Promise<void>
   /** True once all caches have completed their initial list. */
-  filled(): boolean
+  hasSynced(): boolean
   /** Resolves when all caches have completed their initial list. */
-  readonly whenFilled: Promise<unknown>
+  readonly whenSynced: Promise<unknown>
   /** Returns the kinds whose initial list has not completed. */
-  awaits(): readonly WatchedKind[]
+  unsyncedKinds(): readonly WatchedKind[]
   readonly caches: readonly Cache[]
 }
 
@@ -75,7 +75,9 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
     ),
   )
   const cacheOf = (kind: WatchedKind, namespace: string): Cache | undefined =>
-    caches.find((c) => c.of.kind === kind && (c.of.namespace === null || c.of.namespace === namespace))
+    caches.find(
+      (c) => c.target.kind === kind && (c.target.namespace === null || c.target.namespace === namespace),
+    )
   const events = newEvents(kube, options.instance, clock)
   const write = async (
     method: 'PUT' | 'PATCH' | 'POST' | 'DELETE',
@@ -92,25 +94,29 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
 
   return withSecrets({
     caches,
-    filled: () => caches.every((c) => c.filled()),
-    whenFilled: Promise.all(caches.map((c) => c.whenFilled)),
-    awaits: () => [...new Set(caches.filter((c) => !c.filled()).map((c) => c.of.kind as WatchedKind))],
+    hasSynced: () => caches.every((c) => c.hasSynced()),
+    whenSynced: Promise.all(caches.map((c) => c.whenSynced)),
+    unsyncedKinds: () => [
+      ...new Set(caches.filter((c) => !c.hasSynced()).map((c) => c.target.kind as WatchedKind)),
+    ],
     async run(signal) {
       await Promise.all(caches.map((c) => c.run(signal)))
     },
     list: (kind, namespace, labels = {}) =>
-      listed(namespace === null ? caches.filter((c) => c.of.kind === kind) : [cacheOf(kind, namespace)], {
+      listed(namespace === null ? caches.filter((c) => c.target.kind === kind) : [cacheOf(kind, namespace)], {
         namespace,
         labels,
       }),
     cached: (kind, namespace, name) => cacheOf(kind, namespace)?.get(namespace, name) ?? null,
-    silent: () => (caches.find((c) => c.silentMs() > SILENT_MS)?.of.kind as WatchedKind | undefined) ?? null,
-    look: (kind, name) => readClusterScoped(kube, kind, name),
+    stalledKind: () =>
+      (caches.find((c) => c.sinceContactMs() > STALE_AFTER_MS)?.target.kind as WatchedKind | undefined) ??
+      null,
+    readClusterScoped: (kind, name) => readClusterScoped(kube, kind, name),
     get: (kind, namespace, name) => getOrNull(kube, pathOf(kind, namespace, name)),
     apply: async (object) => {
       const { name, namespace } = object.metadata
       const path = pathOf(object.kind as WatchedKind, namespace!, name)
-      const query = `?fieldManager=${FIELD_OWNER}&force=true`
+      const query = `?fieldManager=${FIELD_MANAGER}&force=true`
       try {
         return await write('PATCH', path + query, object, 'application/apply-patch+yaml')
       } catch (error) {
@@ -146,7 +152,7 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
           deleteOptions: { preconditions: { uid } },
         }),
       ),
-    event: (note: EventNote) => events.tell(note),
+    event: (note: EventRecord) => events.record(note),
   })
 }
 

@@ -6,14 +6,14 @@ export type Clock = {
   /** Returns monotonic time in milliseconds. */
   nowMs(): number
   /** Returns a random number from 0 to 1. */
-  chance(): number
+  random(): number
   /** Resolves after `ms`, or earlier if the signal is aborted. */
   wait(ms: number, signal: AbortSignal): Promise<void>
 }
 
 export const REAL_CLOCK: Clock = {
   nowMs: () => performance.now(),
-  chance: () => Math.random(),
+  random: () => Math.random(),
   wait: (ms, signal) =>
     ms === Number.POSITIVE_INFINITY
       ? new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true }))

@@ -28,7 +28,7 @@ const server = () => {
     kube: (who: string) => ({
       async request(given: unknown) {
         const { method, body } = given as FakeRequest
-        if (cut.has(who)) throw new ApiError(0, 'no answer')
+        if (cut.has(who)) throw new ApiError(0, 'no response')
         if (method === 'GET') {
           if (lease === null) throw new ApiError(NOT_FOUND, 'none')
           return structuredClone(lease)
@@ -50,7 +50,7 @@ const clock = () => {
   const waits: { at: number; done: () => void }[] = []
   const clock: Clock = {
     nowMs: () => now,
-    chance: () => 0.5,
+    random: () => 0.5,
     wait: (ms, signal) =>
       new Promise((resolve) => {
         waits.push({ at: now + ms, done: resolve })
@@ -73,18 +73,18 @@ const clock = () => {
 const pair = () => {
   const api = server()
   const time = clock()
-  const ours = new Map<string, boolean>()
+  const isLeader = new Map<string, boolean>()
   const ended = new Map<string, string>()
   const start = (who: string) => {
     const stop = new AbortController()
     const election = { namespace: 'ns', lease: 'skep-operator', identity: who }
-    elect(api.kube(who), election, time.clock, stop.signal, (mine) => ours.set(who, mine)).then((how) => {
-      ours.set(who, false)
+    elect(api.kube(who), election, time.clock, stop.signal, (mine) => isLeader.set(who, mine)).then((how) => {
+      isLeader.set(who, false)
       ended.set(who, how)
     })
     return stop
   }
-  const working = () => [...ours].filter(([, mine]) => mine).map(([who]) => who)
+  const working = () => [...isLeader].filter(([, mine]) => mine).map(([who]) => who)
   const neverBoth = () => assert.ok(working().length <= 1, working().join(' and '))
   return { api, time, start, ended, working, neverBoth }
 }
@@ -112,15 +112,15 @@ test('a partitioned leader stops before the other takes over, within about one l
   api.cut.add('a')
   const cutAt = time.now()
   let endedAt = 0
-  let begunAt = 0
+  let startedAt = 0
   await time.run(40_000, () => {
     neverBoth()
     if (endedAt === 0 && ended.has('a')) endedAt = time.now()
-    if (begunAt === 0 && working().includes('b')) begunAt = time.now()
+    if (startedAt === 0 && working().includes('b')) startedAt = time.now()
   })
   assert.equal(ended.get('a'), 'lost')
-  assert.ok(endedAt < begunAt)
-  assert.ok(begunAt - cutAt < (LEASE_SECONDS + 5) * 1000, `${begunAt - cutAt} ms`)
+  assert.ok(endedAt < startedAt)
+  assert.ok(startedAt - cutAt < (LEASE_SECONDS + 5) * 1000, `${startedAt - cutAt} ms`)
 })
 
 test('the leader keeps the Lease through errors shorter than the renew deadline', async () => {

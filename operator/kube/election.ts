@@ -31,7 +31,7 @@ export const observeLease = (
     ? before
     : { lease, sinceMs: nowMs }
 
-export type Move =
+export type ElectionAction =
   | { readonly kind: 'create' }
   /** This process already holds the Lease. */
   | { readonly kind: 'renew' }
@@ -39,7 +39,7 @@ export type Move =
   | { readonly kind: 'take' }
   | { readonly kind: 'wait' }
 
-export const nextMove = ({ lease, sinceMs }: ObservedLease, own: string, nowMs: number): Move => {
+export const nextAction = ({ lease, sinceMs }: ObservedLease, own: string, nowMs: number): ElectionAction => {
   if (lease === null) return { kind: 'create' }
   if (lease.holder === own) return { kind: 'renew' }
   if (lease.holder === '' || nowMs - sinceMs > lease.durationSeconds * 1000) return { kind: 'take' }

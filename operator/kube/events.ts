@@ -1,7 +1,7 @@
 // Records Kubernetes Events (events.k8s.io/v1). A repeated event increments the series count of the existing
 // Event, which is written at most once a minute. Failures are counted and never fail a reconcile.
 
-import type { EventNote } from '../api/clients.ts'
+import type { EventRecord } from '../api/clients.ts'
 import type { Kube } from './client.ts'
 import type { Clock } from './clock.ts'
 import { pathOf } from './kinds.ts'
@@ -16,32 +16,32 @@ const COUNT_EVERY_MS = 60_000
 const MAX_REMEMBERED = 1000
 /** Maximum note length in bytes, within the API server's limit. */
 const MAX_NOTE_BYTES = 1000
-const NAME_LETTERS = 8
+const SUFFIX_LENGTH = 8
 
 type RecordedEvent = { readonly name: string; readonly firstMs: number; count: number; writtenMs: number }
 
 export type Events = {
-  tell(note: EventNote): Promise<void>
+  record(note: EventRecord): Promise<void>
   /** Number of Event writes that failed. */
-  readonly counts: { refused: number }
+  readonly counts: { failed: number }
 }
 
 export const newEvents = (
   kube: Pick<Kube, 'request'>,
   instance: string,
-  clock: Pick<Clock, 'nowMs' | 'chance'>,
+  clock: Pick<Clock, 'nowMs' | 'random'>,
 ): Events => {
   const recorded = new Map<string, RecordedEvent>()
-  const counts = { refused: 0 }
+  const counts = { failed: 0 }
   const time = (): string => `${new Date().toISOString().slice(0, 23)}000Z`
 
-  const make = async ({ about, type, reason, message }: EventNote): Promise<RecordedEvent> => {
-    const { metadata } = about
+  const make = async ({ regarding, type, reason, message }: EventRecord): Promise<RecordedEvent> => {
+    const { metadata } = regarding
     const nowMs = clock.nowMs()
-    const letters = Math.floor(clock.chance() * 36 ** NAME_LETTERS)
+    const suffix = Math.floor(clock.random() * 36 ** SUFFIX_LENGTH)
       .toString(36)
-      .padStart(NAME_LETTERS, '0')
-    const name = `${metadata.name}.${letters}`
+      .padStart(SUFFIX_LENGTH, '0')
+    const name = `${metadata.name}.${suffix}`
     const namespace = metadata.namespace ?? 'default'
     await kube.request({
       method: 'POST',
@@ -58,8 +58,8 @@ export const newEvents = (
         reportingController: 'skep.dev/operator',
         reportingInstance: instance,
         regarding: {
-          apiVersion: about.apiVersion,
-          kind: about.kind,
+          apiVersion: regarding.apiVersion,
+          kind: regarding.kind,
           name: metadata.name,
           namespace,
           uid: metadata.uid,
@@ -70,13 +70,13 @@ export const newEvents = (
     return { name, firstMs: nowMs, count: 1, writtenMs: nowMs }
   }
 
-  const count = async (note: EventNote, before: RecordedEvent): Promise<void> => {
+  const count = async (note: EventRecord, before: RecordedEvent): Promise<void> => {
     before.count++
     if (clock.nowMs() - before.writtenMs < COUNT_EVERY_MS) return
     before.writtenMs = clock.nowMs()
     await kube.request({
       method: 'PATCH',
-      path: pathOf('Event', note.about.metadata.namespace ?? 'default', before.name),
+      path: pathOf('Event', note.regarding.metadata.namespace ?? 'default', before.name),
       contentType: 'application/merge-patch+json',
       body: { series: { count: before.count, lastObservedTime: time() } },
     })
@@ -84,8 +84,8 @@ export const newEvents = (
 
   return {
     counts,
-    async tell(note) {
-      const key = [note.about.metadata.uid, note.type, note.reason, note.message].join('\n')
+    async record(note) {
+      const key = [note.regarding.metadata.uid, note.type, note.reason, note.message].join('\n')
       const before = recorded.get(key)
       try {
         if (before !== undefined && clock.nowMs() - before.firstMs < SERIES_MS) await count(note, before)
@@ -95,7 +95,7 @@ export const newEvents = (
           if (recorded.size > MAX_REMEMBERED) recorded.delete(recorded.keys().next().value!)
         }
       } catch {
-        counts.refused++
+        counts.failed++
         recorded.delete(key)
       }
     },

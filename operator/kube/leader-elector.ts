@@ -9,7 +9,7 @@ import type { Clock } from './clock.ts'
 import {
   LEASE_SECONDS,
   type Lease,
-  nextMove,
+  nextAction,
   type ObservedLease,
   observeLease,
   RENEW_DEADLINE_MS,
@@ -44,7 +44,7 @@ export const elect = async (
   election: Election,
   clock: Clock,
   signal: AbortSignal,
-  onChange: (ours: boolean, holder: string) => void,
+  onChange: (isLeader: boolean, holder: string) => void,
 ): Promise<'stopped' | 'lost'> => {
   let watching: ObservedLease | null = null
   let renewedMs: number | null = null
@@ -52,11 +52,11 @@ export const elect = async (
   while (!signal.aborted) {
     try {
       watching = observeLease(watching, await read(kube, election), clock.nowMs())
-      const move = nextMove(watching, election.identity, clock.nowMs())
-      if (renewedMs !== null && move.kind !== 'renew') return 'lost'
-      if (move.kind !== 'wait') {
+      const action = nextAction(watching, election.identity, clock.nowMs())
+      if (renewedMs !== null && action.kind !== 'renew') return 'lost'
+      if (action.kind !== 'wait') {
         const requestedMs = clock.nowMs()
-        const lease: Lease = await write(kube, election, watching.lease, move.kind !== 'renew')
+        const lease: Lease = await write(kube, election, watching.lease, action.kind !== 'renew')
         watching = observeLease(watching, lease, clock.nowMs())
         // Count from when the request was sent, since the response may have been delayed.
         renewedMs = requestedMs
@@ -68,7 +68,7 @@ export const elect = async (
       // The request failed or timed out. Retry until the renew deadline.
     }
     if (renewedMs !== null && clock.nowMs() - renewedMs > RENEW_DEADLINE_MS) return 'lost'
-    await clock.wait(RETRY_MS * (0.8 + 0.4 * clock.chance()), signal)
+    await clock.wait(RETRY_MS * (0.8 + 0.4 * clock.random()), signal)
   }
   if (renewedMs !== null) await release(kube, election).catch(() => {})
   return 'stopped'

@@ -37,7 +37,7 @@ test('the earlier of two due times wins, and the most overdue key is returned fi
 })
 
 test('backoff doubles up to a limit and resets after a success', () => {
-  const queue = newQueue({ firstMs: 100, mostMs: 1000 })
+  const queue = newQueue({ firstMs: 100, maxMs: 1000 })
   const waits = []
   let now = 0
   queue.add('a', now)
@@ -67,32 +67,32 @@ test('no key is lost or processed concurrently, for any sequence of operations',
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const queue = newQueue()
       const out = new Set<string>()
-      const owed = new Set<string>()
+      const pending = new Set<string>()
       let now = 0
       for (const [what, key, ms] of steps) {
         now += ms
         if (what === 'add') queue.add(key, now)
         if (what === 'later') queue.addAt(key, now + ms)
-        if (what === 'add' || what === 'later') owed.add(key)
+        if (what === 'add' || what === 'later') pending.add(key)
         if (what === 'take') {
           const taken = queue.take(now)
           if (taken === null) continue
-          assert.ok(!out.has(taken) && owed.has(taken))
+          assert.ok(!out.has(taken) && pending.has(taken))
           out.add(taken)
-          owed.delete(taken)
+          pending.delete(taken)
         }
         if ((what === 'done' || what === 'failed') && out.delete(key)) {
           if (what === 'done') queue.done(key, null)
           else {
             queue.failed(key, now, 0.5)
-            owed.add(key)
+            pending.add(key)
           }
         }
       }
       for (const key of out) queue.done(key, null)
       const rest = new Set<string>()
       for (let key = queue.take(1e12); key !== null; key = queue.take(1e12)) rest.add(key)
-      assert.deepEqual(rest, owed)
+      assert.deepEqual(rest, pending)
     }),
   )
 })

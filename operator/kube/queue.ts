@@ -16,9 +16,9 @@ export type Queue = {
   done(key: string, againAtMs: number | null): void
   /**
    * Marks a failed reconcile and returns the backoff delay, which doubles with each consecutive failure.
-   * `chance` is a random number from 0 to 1 for jitter.
+   * `random` is a random number from 0 to 1 for jitter.
    */
-  failed(key: string, nowMs: number, chance: number): number
+  failed(key: string, nowMs: number, random: number): number
   /** Drops the key of a deleted resource. */
   forget(key: string): void
   /** Returns when the next key is due, or null if none is queued. */
@@ -27,11 +27,11 @@ export type Queue = {
   size(): number
 }
 
-export type Backoff = { readonly firstMs: number; readonly mostMs: number }
+export type Backoff = { readonly firstMs: number; readonly maxMs: number }
 
-const BACKOFF: Backoff = { firstMs: 500, mostMs: 60_000 }
+const BACKOFF: Backoff = { firstMs: 500, maxMs: 60_000 }
 
-export const newQueue = ({ firstMs, mostMs }: Backoff = BACKOFF): Queue => {
+export const newQueue = ({ firstMs, maxMs }: Backoff = BACKOFF): Queue => {
   const due = new Map<string, number>()
   /** Keys being processed, mapped to their next due time. */
   const running = new Map<string, number | null>()
@@ -63,10 +63,10 @@ export const newQueue = ({ firstMs, mostMs }: Backoff = BACKOFF): Queue => {
       failures.delete(key)
       end(key, againAtMs)
     },
-    failed(key, nowMs, chance) {
+    failed(key, nowMs, random) {
       const count = failures.get(key) ?? 0
       failures.set(key, count + 1)
-      const waitMs = Math.min(mostMs, firstMs * 2 ** Math.min(count, 30)) * (0.75 + chance / 2)
+      const waitMs = Math.min(maxMs, firstMs * 2 ** Math.min(count, 30)) * (0.75 + random / 2)
       // Discard adds made during a failed reconcile. They would bypass the backoff and cause a hot loop.
       running.set(key, null)
       end(key, nowMs + waitMs)

@@ -15,26 +15,26 @@ const showing = (object: KubeObject | null): Pick<Api, 'cached'> => ({ cached: (
 
 test('a cache is behind until it shows the written version or a newer one', () => {
   const written = newWriteTracker()
-  written.wrote(set('9'), 0)
-  assert.equal(written.behind(showing(null), 1), 'StatefulSet demo')
-  assert.equal(written.behind(showing(set('8')), 1), 'StatefulSet demo')
-  assert.equal(written.behind(showing(set('10')), 1), null)
+  written.recordWrite(set('9'), 0)
+  assert.equal(written.pendingWrite(showing(null), 1), 'StatefulSet demo')
+  assert.equal(written.pendingWrite(showing(set('8')), 1), 'StatefulSet demo')
+  assert.equal(written.pendingWrite(showing(set('10')), 1), null)
   // A write that was observed once is no longer tracked.
-  assert.equal(written.behind(showing(null), 1), null)
+  assert.equal(written.pendingWrite(showing(null), 1), null)
 })
 
 test('a cache is behind until the deleted object is gone or terminating', () => {
   const written = newWriteTracker()
-  written.deleted('StatefulSet', 'ns', 'demo', 'u-1', 0)
-  assert.equal(written.behind(showing(set('8')), 1), 'StatefulSet demo')
-  assert.equal(written.behind(showing(set('8', { deletionTimestamp: 'now' })), 1), null)
-  written.deleted('StatefulSet', 'ns', 'demo', 'u-1', 0)
-  assert.equal(written.behind(showing(set('12', { uid: 'u-2' })), 1), null)
+  written.recordDelete('StatefulSet', 'ns', 'demo', 'u-1', 0)
+  assert.equal(written.pendingWrite(showing(set('8')), 1), 'StatefulSet demo')
+  assert.equal(written.pendingWrite(showing(set('8', { deletionTimestamp: 'now' })), 1), null)
+  written.recordDelete('StatefulSet', 'ns', 'demo', 'u-1', 0)
+  assert.equal(written.pendingWrite(showing(set('12', { uid: 'u-2' })), 1), null)
 })
 
 test('a write that never appears in the cache expires after 30 s', () => {
   const written = newWriteTracker()
-  written.wrote(set('9'), 0)
-  assert.equal(written.behind(showing(null), 29_000), 'StatefulSet demo')
-  assert.equal(written.behind(showing(null), 31_000), null)
+  written.recordWrite(set('9'), 0)
+  assert.equal(written.pendingWrite(showing(null), 29_000), 'StatefulSet demo')
+  assert.equal(written.pendingWrite(showing(null), 31_000), null)
 })

@@ -12,10 +12,10 @@ const EXPIRY_MS = 30_000
 
 export type WriteTracker = {
   /** Records a write, given the object that the API server returned. */
-  wrote(object: KubeObject, nowMs: number): void
-  deleted(kind: WatchedKind, namespace: string, name: string, uid: string, nowMs: number): void
+  recordWrite(object: KubeObject, nowMs: number): void
+  recordDelete(kind: WatchedKind, namespace: string, name: string, uid: string, nowMs: number): void
   /** Returns `Kind name` of a write that the cache has not seen yet, or null if the caches are up to date. */
-  behind(api: Pick<Api, 'cached'>, nowMs: number): string | null
+  pendingWrite(api: Pick<Api, 'cached'>, nowMs: number): string | null
 }
 
 type PendingWrite = {
@@ -33,16 +33,16 @@ export const newWriteTracker = (): WriteTracker => {
   const put = (note: PendingWrite): void =>
     void notes.set(`${note.kind}/${note.namespace}/${note.name}`, note)
   return {
-    wrote(object, nowMs) {
+    recordWrite(object, nowMs) {
       const { name, namespace = '', resourceVersion, uid = '' } = object.metadata
       const version = versionOf(resourceVersion)
       const kind = object.kind as WatchedKind
       if (version !== null) put({ kind, namespace, name, version, uid, atMs: nowMs })
     },
-    deleted(kind, namespace, name, uid, nowMs) {
+    recordDelete(kind, namespace, name, uid, nowMs) {
       put({ kind, namespace, name, version: null, uid, atMs: nowMs })
     },
-    behind(api, nowMs) {
+    pendingWrite(api, nowMs) {
       for (const [key, note] of notes) {
         if (
           nowMs - note.atMs > EXPIRY_MS ||

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ApiError, type KubeObject } from '../api/clients.ts'
 import type { Clock } from './clock.ts'
-import { type Change, newCache, SILENT_MS } from './watch.ts'
+import { type Change, newCache, STALE_AFTER_MS } from './watch.ts'
 
 const pod = (name: string, version: number): KubeObject => ({
   apiVersion: 'v1',
@@ -19,7 +19,7 @@ const virtual = (): Clock & { advance(ms: number): void } => {
   const waits = new Set<{ at: number; done: () => void }>()
   return {
     nowMs: () => now,
-    chance: () => 0.5,
+    random: () => 0.5,
     wait: (ms, signal) =>
       new Promise((resolve) => {
         if (signal.aborted) return resolve()
@@ -45,32 +45,32 @@ const flush = async (): Promise<void> => {
   for (let i = 0; i < 20; i++) await new Promise((resolve) => setImmediate(resolve))
 }
 
-const world = () => {
+const setUp = () => {
   const clock = virtual()
-  const asked: string[] = []
+  const requests: string[] = []
   const changes: string[] = []
   const errors: string[] = []
   let list: { version: number; items: KubeObject[] } = { version: 10, items: [pod('a', 5), pod('b', 6)] }
   let stream: {
-    say: (type: string, object: object) => void
+    send: (type: string, object: object) => void
     end: () => void
     fail: (e: Error) => void
   } | null = null
-  let refuse: Error | null = null
+  let failure: Error | null = null
   const kube = {
     async request({ path }: { path: string }) {
-      asked.push(path)
-      if (refuse !== null) throw refuse
+      requests.push(path)
+      if (failure !== null) throw failure
       return { metadata: { resourceVersion: String(list.version) }, items: list.items }
     },
     lines(path: string, signal: AbortSignal, onOpen: () => void, onLine: (line: string) => void) {
-      asked.push(path)
+      requests.push(path)
       return new Promise<void>((resolve, reject) => {
-        if (refuse !== null) return reject(refuse)
+        if (failure !== null) return reject(failure)
         onOpen()
         signal.addEventListener('abort', () => resolve(), { once: true })
         stream = {
-          say: (type, object) => onLine(JSON.stringify({ type, object })),
+          send: (type, object) => onLine(JSON.stringify({ type, object })),
           end: resolve,
           fail: reject,
         }
@@ -88,18 +88,18 @@ const world = () => {
   const ended = cache.run(stop.signal)
   return {
     clock,
-    asked,
+    asked: requests,
     changes,
     errors,
     cache,
     names: () => [...cache.all()].map((o) => `${o.metadata.name}@${o.metadata.resourceVersion}`).sort(),
-    lastAsked: () => new URLSearchParams(asked.at(-1)!.split('?')[1]),
+    lastAsked: () => new URLSearchParams(requests.at(-1)!.split('?')[1]),
     stream: () => stream!,
     setList: (version: number, ...items: KubeObject[]) => {
       list = { version, items }
     },
     refuse: (error: Error | null) => {
-      refuse = error
+      failure = error
     },
     async stop() {
       stop.abort()
@@ -109,15 +109,15 @@ const world = () => {
 }
 
 test("lists, then watches from the list's resource version and applies events", async () => {
-  const w = world()
+  const w = setUp()
   await flush()
-  assert.ok(w.cache.filled())
+  assert.ok(w.cache.hasSynced())
   assert.deepEqual(w.names(), ['a@5', 'b@6'])
   assert.equal(w.lastAsked().get('resourceVersion'), '10')
   assert.equal(w.lastAsked().get('labelSelector'), 'skep.dev/cluster')
-  w.stream().say('ADDED', pod('c', 11))
-  w.stream().say('MODIFIED', pod('a', 12))
-  w.stream().say('DELETED', pod('b', 13))
+  w.stream().send('ADDED', pod('c', 11))
+  w.stream().send('MODIFIED', pod('a', 12))
+  w.stream().send('DELETED', pod('b', 13))
   assert.deepEqual(w.names(), ['a@12', 'c@11'])
   assert.deepEqual(w.changes, ['put a', 'put b', 'put c', 'put a', 'gone b'])
   assert.equal(w.cache.get('ns', 'a')?.kind, 'Pod')
@@ -125,9 +125,9 @@ test("lists, then watches from the list's resource version and applies events", 
 })
 
 test('a closed watch resumes from the last resource version or bookmark without relisting', async () => {
-  const w = world()
+  const w = setUp()
   await flush()
-  w.stream().say('BOOKMARK', { metadata: { resourceVersion: '42' } })
+  w.stream().send('BOOKMARK', { metadata: { resourceVersion: '42' } })
   w.stream().end()
   await flush()
   assert.equal(w.lastAsked().get('resourceVersion'), '42')
@@ -136,11 +136,11 @@ test('a closed watch resumes from the last resource version or bookmark without 
 })
 
 test('relists after 410 Gone and reports the objects added and deleted in between', async () => {
-  const w = world()
+  const w = setUp()
   await flush()
   w.changes.length = 0
   w.setList(90, pod('a', 5), pod('d', 80))
-  w.stream().say('ERROR', { code: 410, message: 'too old resource version' })
+  w.stream().send('ERROR', { code: 410, message: 'too old resource version' })
   await flush()
   w.clock.advance(20_000)
   await flush()
@@ -152,11 +152,11 @@ test('relists after 410 Gone and reports the objects added and deleted in betwee
 })
 
 test('an idle watch is restarted, and bookmarks count as activity', async () => {
-  const w = world()
+  const w = setUp()
   await flush()
   for (let i = 0; i < 5; i++) {
     w.clock.advance(60_000)
-    w.stream().say('BOOKMARK', { metadata: { resourceVersion: String(50 + i) } })
+    w.stream().send('BOOKMARK', { metadata: { resourceVersion: String(50 + i) } })
     await flush()
   }
   assert.equal(w.cache.counts.watches, 1)
@@ -170,7 +170,7 @@ test('an idle watch is restarted, and bookmarks count as activity', async () => 
 })
 
 test('retries with backoff while the server is unreachable, and reports the time since last contact', async () => {
-  const w = world()
+  const w = setUp()
   await flush()
   w.refuse(new ApiError(0, 'connection refused'))
   w.stream().fail(new ApiError(0, 'reset'))
@@ -178,7 +178,7 @@ test('retries with backoff while the server is unreachable, and reports the time
     await flush()
     w.clock.advance(5000)
   }
-  assert.ok(w.cache.silentMs() > SILENT_MS)
+  assert.ok(w.cache.sinceContactMs() > STALE_AFTER_MS)
   assert.ok(w.cache.idleMs() < 30_000, 'it goes on trying')
   // Backoff doubles from 200 ms to 15 s, which gives about 25 attempts in five minutes.
   assert.ok(w.cache.counts.watches < 40, `${w.cache.counts.watches} tries`)
@@ -186,7 +186,11 @@ test('retries with backoff while the server is unreachable, and reports the time
   w.refuse(null)
   w.clock.advance(20_000)
   await flush()
-  assert.equal(w.cache.silentMs() < 1000, true)
-  assert.equal(w.cache.counts.lists, 1, 'without an answer nothing says that the list is needed')
+  assert.equal(w.cache.sinceContactMs() < 1000, true)
+  assert.equal(
+    w.cache.counts.lists,
+    1,
+    'without a response, there is no evidence that the node list is needed',
+  )
   await w.stop()
 })

@@ -11,7 +11,7 @@ import { apiVersionOf, type Kind, pathOf } from './kinds.ts'
 /** A watch is restarted after this long without an event. Bookmarks arrive about every 60 s. */
 const IDLE_TIMEOUT_MS = 90_000
 /** The cache is considered stale after this long without contact with the server. */
-export const SILENT_MS = 120_000
+export const STALE_AFTER_MS = 120_000
 /** Number of objects per list page. */
 const PAGE_SIZE = 500
 const INITIAL_BACKOFF_MS = 200
@@ -28,14 +28,14 @@ export type WatchTarget = {
 export type Change = { readonly type: 'put' | 'gone'; readonly object: KubeObject }
 
 export type Cache = {
-  readonly of: WatchTarget
+  readonly target: WatchTarget
   get(namespace: string, name: string): KubeObject | null
   all(): Iterable<KubeObject>
   /** True once the initial list has completed. */
-  readonly filled: () => boolean
-  readonly whenFilled: Promise<void>
+  readonly hasSynced: () => boolean
+  readonly whenSynced: Promise<void>
   /** Returns the milliseconds since the last contact with the server. */
-  silentMs(): number
+  sinceContactMs(): number
   /**
    * Returns the milliseconds since the last contact or attempt. A large value means that the loop itself is
    * stuck.
@@ -54,17 +54,17 @@ type WatchEvent = {
 
 export const newCache = (
   kube: Pick<Kube, 'request' | 'lines'>,
-  of: WatchTarget,
+  target: WatchTarget,
   clock: Clock,
   onChange: (change: Change) => void,
   onError: (message: string) => void = () => {},
 ): Cache => {
   const objects = new Map<string, KubeObject>()
   const counts = { watches: 0, lists: 0, errors: 0 }
-  let filled = false
-  const full = Promise.withResolvers<void>()
-  let heardMs = clock.nowMs()
-  let triedMs = heardMs
+  let synced = false
+  const firstSync = Promise.withResolvers<void>()
+  let lastContactMs = clock.nowMs()
+  let lastAttemptMs = lastContactMs
   let version: string | null = null
   const keyOf = ({ metadata }: KubeObject): string => `${metadata.namespace ?? ''}/${metadata.name}`
   const put = (object: KubeObject): void => {
@@ -75,8 +75,8 @@ export const newCache = (
     if (objects.delete(keyOf(object))) onChange({ type: 'gone', object })
   }
   const query = (more: Record<string, string>): string => {
-    const all = { ...(of.labels === '' ? {} : { labelSelector: of.labels }), ...more }
-    return `${pathOf(of.kind, of.namespace)}?${new URLSearchParams(all)}`
+    const all = { ...(target.labels === '' ? {} : { labelSelector: target.labels }), ...more }
+    return `${pathOf(target.kind, target.namespace)}?${new URLSearchParams(all)}`
   }
 
   const list = async (): Promise<void> => {
@@ -92,7 +92,7 @@ export const newCache = (
       }
       // List items omit `kind` and `apiVersion`.
       for (const item of page.items) {
-        const object = { ...item, kind: of.kind, apiVersion: apiVersionOf(of.kind) }
+        const object = { ...item, kind: target.kind, apiVersion: apiVersionOf(target.kind) }
         current.set(keyOf(object), object)
       }
       next = page.metadata.continue ?? ''
@@ -102,9 +102,9 @@ export const newCache = (
     for (const [key, object] of current)
       if (objects.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion) put(object)
     version = listed
-    filled = true
-    full.resolve()
-    heardMs = clock.nowMs()
+    synced = true
+    firstSync.resolve()
+    lastContactMs = clock.nowMs()
   }
 
   const handleEvent = (text: string): void => {
@@ -120,10 +120,10 @@ export const newCache = (
     const stop = new AbortController()
     const end = AbortSignal.any([signal, stop.signal])
     let lineMs = clock.nowMs()
-    const heard = (): void => {
-      lineMs = heardMs = clock.nowMs()
+    const onContact = (): void => {
+      lineMs = lastContactMs = clock.nowMs()
     }
-    const quiet = (async () => {
+    const idleTimer = (async () => {
       while (!end.aborted) {
         await clock.wait(Math.max(1, lineMs + IDLE_TIMEOUT_MS - clock.nowMs()), end)
         if (clock.nowMs() - lineMs >= IDLE_TIMEOUT_MS) stop.abort()
@@ -133,12 +133,12 @@ export const newCache = (
       watch: 'true',
       allowWatchBookmarks: 'true',
       resourceVersion: version!,
-      timeoutSeconds: String(Math.round(240 + 120 * clock.chance())),
+      timeoutSeconds: String(Math.round(240 + 120 * clock.random())),
     })
     let eventError: unknown = null
     try {
-      await kube.lines(path, end, heard, (line) => {
-        heard()
+      await kube.lines(path, end, onContact, (line) => {
+        onContact()
         try {
           handleEvent(line)
         } catch (error) {
@@ -150,25 +150,25 @@ export const newCache = (
       if (eventError === null && !end.aborted) throw error
     } finally {
       stop.abort()
-      await quiet
+      await idleTimer
     }
     if (eventError !== null) throw eventError
   }
 
   return {
-    of,
+    target,
     get: (namespace, name) => objects.get(`${namespace}/${name}`) ?? null,
     all: () => objects.values(),
-    filled: () => filled,
-    whenFilled: full.promise,
-    silentMs: () => clock.nowMs() - heardMs,
-    idleMs: () => clock.nowMs() - Math.max(heardMs, triedMs),
+    hasSynced: () => synced,
+    whenSynced: firstSync.promise,
+    sinceContactMs: () => clock.nowMs() - lastContactMs,
+    idleMs: () => clock.nowMs() - Math.max(lastContactMs, lastAttemptMs),
     counts,
     async run(signal) {
       let failures = 0
       while (!signal.aborted)
         try {
-          triedMs = clock.nowMs()
+          lastAttemptMs = clock.nowMs()
           if (version === null) await list()
           await watch(signal)
           failures = 0
@@ -178,9 +178,9 @@ export const newCache = (
           // 410 Gone, relist to find the missed changes.
           if (!(error instanceof ApiError) || error.code !== 0) version = null
           if (!signal.aborted)
-            onError(`${of.kind}: ${error instanceof Error ? error.message : String(error)}`)
+            onError(`${target.kind}: ${error instanceof Error ? error.message : String(error)}`)
           const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures++, 10))
-          await clock.wait(backoffMs * (0.5 + clock.chance() / 2), signal)
+          await clock.wait(backoffMs * (0.5 + clock.random() / 2), signal)
         }
     },
   }

@@ -5,7 +5,7 @@
 //   meta     deleting finalizer recover=(...)          metadata and annotations
 //   pods     0:ready 1:lost(12m) 2:ready,old           flags for each pod
 //   raft     0:voter,leader 1:voter 2:learner,lag=900  the leader's member list; omit for no leader
-//   says     1:joining 2:removed 0:cluster=other       overrides for the replicas' reports
+//   reports  1:joining 2:removed 0:cluster=other       overrides for the replicas' reports
 //   claims   0 1 2:deleting                            default: one per pod
 //   sts      replicas=3 size=3 revision=new            default: one replica per pod; none: no StatefulSet
 //   status   clusterID=none voters=5 new               default: formed cluster c1, voters as in raft
@@ -16,10 +16,10 @@
 //   load     0:5000 1:5000                             announces per second
 //   private  0.9                                       fraction of announces from private addresses
 //   services udp=Cluster
-//   multicast nodes=2 rival=n/other 0=ok 1=(no eth1)   environment, and each sidecar's error
-//   certificates tls=(does not exist) ends=480h fault=() Secret problems, and the replicas' reports
-//   own      0:0 1:2 2:-                               per-replica Service targets; - for a foreign one
-//   failure  no room                                   error of the last step
+//   multicast nodes=2 conflict=n/other 0=ok 1=(no eth1)  environment, and each sidecar's error
+//   certificates tls=(does not exist) expires=480h error=()   Secret problems, replicas' reports
+//   targets  0:0 1:2 2:-                               per-replica Service targets; - for a foreign one
+//   failure  disk full                                 error of the last step
 //   version  1.2.0                                     of all replicas, or 0:1.1.0 1:1.2.0
 
 import { withDefaults } from '../api/defaults.ts'
@@ -43,14 +43,14 @@ import { requiredCertificates } from '../resources/certificates.ts'
 export const NAME = 't'
 export const NAMESPACE = 'n'
 /** Start time of every case. */
-export const BEGIN_MS = Date.parse('2026-01-03T12:00:00Z')
+export const START_MS = Date.parse('2026-01-03T12:00:00Z')
 
 type Token = { readonly key: string; readonly value: string }
 /** Parses tokens such as `a`, `a=b`, `a(b)` and `a=(b c)` into keys and values. */
 const tokens = (line: string): Token[] =>
   (line.match(/[^\s(]*\([^)]*\)|\S+/g) ?? []).map((text) => {
     const m = /^([^=(]+)(?:=?\((.*)\)|=(.*))?$/.exec(text)
-    if (m === null) throw new Error(`"${text}" is no word of a case`)
+    if (m === null) throw new Error(`invalid token "${text}"`)
     return { key: m[1]!, value: m[2] ?? m[3] ?? '' }
   })
 
@@ -65,7 +65,7 @@ const byOrdinal = (line: string): Map<number, Token[]> =>
 
 const ms = (text: string): number => {
   const n = durationMs(text)
-  if (n === null) throw new Error(`"${text}" is no duration`)
+  if (n === null) throw new Error(`invalid duration "${text}"`)
   return n
 }
 
@@ -78,11 +78,11 @@ export type Lines = ReadonlyMap<string, string>
 
 export const linesOf = (input: string): Map<string, string> => {
   const known =
-    /^(spec|meta|pods|raft|says|claims|sts|status|config|drift|jobs|key|load|private|services|multicast|certificates|own|version|stale|table|failure)$/
+    /^(spec|meta|pods|raft|reports|claims|sts|status|config|drift|jobs|key|load|private|services|multicast|certificates|targets|version|stale|table|failure)$/
   return new Map(
     input.split('\n').map((line) => {
       const [, head, rest] = /^(\S+)\s*(.*)$/.exec(line)!
-      if (!known.test(head!)) throw new Error(`a case has no line "${head}"`)
+      if (!known.test(head!)) throw new Error(`unknown keyword "${head}"`)
       return [head!, rest!.trim()]
     }),
   )
@@ -139,7 +139,7 @@ export const observedOf = (lines: Lines, nowMs: number, before: TrackerClusterSt
       nodePort: null,
       addresses: [],
     })),
-    ownServices: ownServicesOf(lines.get('own') ?? ''),
+    replicaServices: replicaServicesOf(lines.get('targets') ?? ''),
     jobs: jobsOf(lines),
     members: membersOf(lines, pods, raft),
     endpointsReady: pods.filter((p) => p.ready).length,
@@ -165,7 +165,7 @@ const podsOf = (lines: Lines, nowMs: number): ObservedPod[] =>
     const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
     for (const { key } of flags)
       if (!/^(ready|unready|pending|deleting|old|waiting|exit|young|created|lost|uid)$/.test(key))
-        throw new Error(`a pod has no word "${key}"`)
+        throw new Error(`unknown pod flag "${key}"`)
     const ready = of('ready') !== undefined || of('young') !== undefined
     return {
       name: podName(NAME, ordinal),
@@ -183,40 +183,45 @@ const podsOf = (lines: Lines, nowMs: number): ObservedPod[] =>
     }
   })
 
-type Raft = RaftMember & { readonly leads: boolean; readonly ordinal: number }
+type Raft = RaftMember & { readonly isLeader: boolean; readonly ordinal: number }
 
 const raftOf = (lines: Lines): Raft[] =>
   (lines.get('raft') ?? '').split(/\s+(?![^(]*\))/).flatMap((text) =>
     [...byOrdinal(text)].map(([ordinal, flags]) => {
       const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
       for (const { key } of flags)
-        if (!/^(voter|learner|leader|lag|silent|id|replaces|diskfails|draining|name)$/.test(key))
-          throw new Error(`a member has no word "${key}"`)
-      const leads = of('leader') !== undefined
+        if (!/^(voter|learner|leader|lag|unreachable|id|replaces|diskfailing|draining|name)$/.test(key))
+          throw new Error(`unknown member flag "${key}"`)
+      const isLeader = of('leader') !== undefined
       return {
         id: of('id') ?? String(100 + ordinal),
         name: of('name') ?? podName(NAME, ordinal),
         ordinal,
         voter: of('voter') !== undefined,
-        leads,
-        lag: leads ? 0 : Number(of('lag') ?? 0),
-        heardMsAgo: leads ? 0 : of('silent') === undefined ? 200 : ms(of('silent') || '1h'),
+        isLeader,
+        lag: isLeader ? 0 : Number(of('lag') ?? 0),
+        lastContactMsAgo: isLeader
+          ? 0
+          : of('unreachable') === undefined
+            ? 200
+            : ms(of('unreachable') || '1h'),
         replaces: of('replaces') ?? '0',
-        diskFails: of('diskfails') !== undefined,
+        diskFailing: of('diskfailing') !== undefined,
         draining: of('draining') !== undefined,
       }
     }),
   )
 
 const membersOf = (lines: Lines, pods: readonly ObservedPod[], raft: readonly Raft[]): ObservedMember[] => {
-  const says = byOrdinal(lines.get('says') ?? '')
+  const overrides = byOrdinal(lines.get('reports') ?? '')
   return pods.map((pod) => {
     const { ordinal } = pod
-    const flags = says.get(ordinal) ?? []
+    const flags = overrides.get(ordinal) ?? []
     const lost =
-      /(^|,)(lost|pending|waiting)/.test(podFlagsOf(lines, ordinal)) || flags.some((w) => w.key === 'nothing')
+      /(^|,)(lost|pending|waiting)/.test(podFlagsOf(lines, ordinal)) ||
+      flags.some((w) => w.key === 'unreachable')
     const base = { pod: pod.name, ordinal, podUid: pod.uid }
-    if (lost) return { ...base, ageMs: Number.POSITIVE_INFINITY, report: null, error: 'no answer' }
+    if (lost) return { ...base, ageMs: Number.POSITIVE_INFINITY, report: null, error: 'no response' }
     const age = flags.find((w) => w.key === 'age')
     return {
       ...base,
@@ -239,13 +244,13 @@ const reportOf = (
   const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
   for (const { key } of flags)
     if (
-      !/^(joining|removed|cluster|term|leads|changing|age|keys|commit|last|notready|drains|voters|id|xdp)$/.test(
+      !/^(joining|removed|cluster|term|leader|changing|age|keys|commit|last|notready|draining|voters|id|xdp)$/.test(
         key,
       )
     )
-      throw new Error(`a replica has no word "${key}"`)
+      throw new Error(`unknown report flag "${key}"`)
   const me = raft.find((m) => m.ordinal === ordinal)
-  const leader = raft.find((m) => m.leads)
+  const leader = raft.find((m) => m.isLeader)
   const joining = of('joining') !== undefined
   const versions = byOrdinal(lines.get('version') ?? '')
   const version =
@@ -261,30 +266,30 @@ const reportOf = (
     name: podName(NAME, ordinal),
     version,
     ready: !joining,
-    notReady: of('notready') ?? '',
-    birthAwaits: joining ? 'no member of a cluster answers yet' : '',
-    draining: of('drains') !== undefined,
+    notReadyReason: of('notready') ?? '',
+    bootstrapPendingReason: joining ? 'no cluster member has responded yet' : '',
+    draining: of('draining') !== undefined,
     networkKeys: (of('keys') ?? 'a').split('/'),
     clusterID: joining ? '' : (of('cluster') ?? 'c1'),
     memberID: of('id') ?? me?.id ?? (of('voters') === undefined ? '0' : String(100 + ordinal)),
-    leads: (me?.leads ?? false) || of('leads') !== undefined,
+    isLeader: (me?.isLeader ?? false) || of('leader') !== undefined,
     leaderID: leader?.id ?? '0',
     term: Number(of('term') ?? 3),
     commitIndex: Number(of('commit') ?? 1000),
     lastIndex: Number(of('last') ?? 1000),
-    changing: of('changing') !== undefined,
-    awaits: '',
+    membershipChanging: of('changing') !== undefined,
+    pendingReason: '',
     removed: of('removed') === undefined ? '' : of('removed') || 'removed by entry 77',
     members: reportedVoters > 0 ? others : raft,
     certificates: reportsOfCertificates(lines),
     announcesPerSecond: Number(byOrdinal(lines.get('load') ?? '').get(ordinal)?.[0]?.key ?? 0),
     announces: share > 0 ? 1000 : 0,
-    announcesPrivate: share * 1000,
+    privateAnnounces: share * 1000,
     torrents: 10,
     peers: 100,
-    tableShare: Number(lines.get('table') ?? 0),
+    tableUsage: Number(lines.get('table') ?? 0),
     diskFull: false,
-    xdpFault: of('xdp') ?? null,
+    xdpError: of('xdp') ?? null,
   }
 }
 
@@ -293,9 +298,9 @@ const EMPTY_MEMBER: RaftMember = {
   name: '',
   voter: true,
   lag: null,
-  heardMsAgo: null,
+  lastContactMsAgo: null,
   replaces: '0',
-  diskFails: false,
+  diskFailing: false,
   draining: false,
 }
 
@@ -355,7 +360,7 @@ const keyOf = (lines: Lines): Observed['key'] => {
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   return {
     secretName: of('secret') ?? `${NAME}-network-key`,
-    made: of('secret') === undefined,
+    generated: of('secret') === undefined,
     names: (of('names') ?? (line === 'empty' ? '' : 'a')).split(' ').filter((n) => n !== ''),
     rotation: of('rotation') ?? '',
     phase: (of('phase') ?? 'Done') as 'Adding' | 'Swapping' | 'Done',
@@ -403,11 +408,11 @@ const multicastOf = (lines: Lines): Observed['multicast'] => {
   const nodes = of('nodes')
   return {
     nodes: nodes === undefined ? null : Number(nodes),
-    holders: of('holders')?.split(',') ?? [],
-    rival: of('rival') ?? '',
+    portUsers: of('portUsers')?.split(',') ?? [],
+    conflictingCluster: of('conflict') ?? '',
     podSecurity: of('enforces') ?? '',
-    sidecars: all.flatMap(({ key, value: fault }) =>
-      /^\d+$/.test(key) ? [{ ordinal: Number(key), fault: fault === 'ok' ? '' : fault }] : [],
+    sidecars: all.flatMap(({ key, value: error }) =>
+      /^\d+$/.test(key) ? [{ ordinal: Number(key), error: error === 'ok' ? '' : error }] : [],
     ),
   }
 }
@@ -417,7 +422,7 @@ const certificatesOf = (lines: Lines): Observed['certificates'] => {
   const all = tokens(lines.get('certificates') ?? '')
   return requiredCertificates(NAME, spec).map((required) => ({
     ...required,
-    fault: all.find((w) => w.key === required.purpose)?.value ?? '',
+    error: all.find((w) => w.key === required.purpose)?.value ?? '',
   }))
 }
 
@@ -425,16 +430,16 @@ const certificatesOf = (lines: Lines): Observed['certificates'] => {
 const reportsOfCertificates = (lines: Lines): MemberReport['certificates'] => {
   const all = tokens(lines.get('certificates') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
-  const ends = of('ends')
-  if (ends === undefined) return []
-  return [{ purpose: 'tls', expiresMs: BEGIN_MS + ms(ends), fault: of('fault') ?? '' }]
+  const expires = of('expires')
+  if (expires === undefined) return []
+  return [{ purpose: 'tls', expiresMs: START_MS + ms(expires), error: of('error') ?? '' }]
 }
 
 /**
  * Parses per-replica Service targets. `1:2` means that replica 1's Services select pod 2, and `1:-` that they
  * select something else.
  */
-const ownServicesOf = (line: string): ObservedReplicaService[] =>
+const replicaServicesOf = (line: string): ObservedReplicaService[] =>
   [...byOrdinal(line)].flatMap(([ordinal, [target]]) =>
     (['udp', 'http'] as const).map((part) => ({
       name: perReplicaServiceName(NAME, part, ordinal),
@@ -467,7 +472,7 @@ export const planText = (p: Plan, withEvents: boolean): string => {
   }
   return [
     `step     ${stepText(p.step)}`,
-    `why      ${p.reason}: ${p.message}`,
+    `reason   ${p.reason}: ${p.message}`,
     ...p.conditions
       .filter((c) => c.status !== normalStatus[c.type] && c.type !== 'Progressing')
       .map((c) => `status   ${c.type}=${c.status} ${c.reason} "${c.message}"`),
@@ -480,7 +485,7 @@ export const planText = (p: Plan, withEvents: boolean): string => {
 const stepText = (step: Step): string => {
   const { kind, ...rest } = step as Step & Record<string, unknown>
   const parts = Object.entries(rest).map(([key, v]) => {
-    if (key === 'decided') {
+    if (key === 'decisions') {
       const d = v as Decisions
       const lead = d.targets.length === 0 ? '' : ` targets=${d.targets.join(',')}`
       const modes = (['tls', 'replicaTls'] as const).flatMap((m) => (d[m] === 'off' ? [] : `${m}=${d[m]}`))

@@ -9,27 +9,32 @@ import type { Decisions } from '../api/steps.ts'
 import type { Condition, TlsMode } from '../api/types.ts'
 import { rfc3339 } from '../api/units.ts'
 import { lacksFeature } from '../api/versions.ts'
-import type { Verdict, View } from './view.ts'
+import type { Decision, View } from './view.ts'
 
 /** Warn if a certificate expires within 14 days. */
 const EXPIRES_SOON_MS = 14 * 86_400_000
 const FIELDS = { tls: 'spec.tls', 'replica-tls': 'spec.replicaTls' } as const
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
-type Seen = Pick<Observed, 'resource' | 'statefulSet' | 'pods' | 'certificates' | 'version'>
+type DecisionInput = Pick<Observed, 'resource' | 'statefulSet' | 'pods' | 'certificates' | 'version'>
 
 /**
  * Returns the TLS settings for the pod template. TLS that is already enabled stays enabled if its Secret
  * disappears, because the replicas have loaded the certificate.
  */
-export const decideTls = (seen: Seen): Pick<Decisions, 'tls' | 'replicaTls' | 'replicaSecret'> => {
-  const { tls, replicaTls } = withDefaults(seen.resource.spec, seen.version)
-  const had = seen.statefulSet
+export const decideTls = (
+  observed: DecisionInput,
+): Pick<Decisions, 'tls' | 'replicaTls' | 'replicaSecret'> => {
+  const { tls, replicaTls } = withDefaults(observed.resource.spec, observed.version)
+  const had = observed.statefulSet
   return {
-    tls: mayHave(seen, 'tls', had?.tls) ? tls.mode : 'off',
+    tls: mayHave(observed, 'tls', had?.tls) ? tls.mode : 'off',
     replicaSecret:
-      seen.certificates.find((c) => c.purpose === 'replica-tls')?.secretName ?? had?.replicaSecret ?? '',
-    replicaTls: stepTowards(mayHave(seen, 'replica-tls', had?.replicaTls) ? replicaTls.mode : 'off', seen),
+      observed.certificates.find((c) => c.purpose === 'replica-tls')?.secretName ?? had?.replicaSecret ?? '',
+    replicaTls: stepTowards(
+      mayHave(observed, 'replica-tls', had?.replicaTls) ? replicaTls.mode : 'off',
+      observed,
+    ),
   }
 }
 
@@ -37,7 +42,7 @@ export const decideTls = (seen: Seen): Pick<Decisions, 'tls' | 'replicaTls' | 'r
  * Returns the next replica TLS mode. Replicas in `off` and `required` mode cannot communicate, so all
  * replicas must first be rolled out with `optional`.
  */
-const stepTowards = (desired: TlsMode, { statefulSet, pods }: Seen): TlsMode => {
+const stepTowards = (desired: TlsMode, { statefulSet, pods }: DecisionInput): TlsMode => {
   const now = statefulSet?.replicaTls ?? desired
   if (now === desired) return desired
   if (now !== 'optional') return 'optional'
@@ -45,41 +50,41 @@ const stepTowards = (desired: TlsMode, { statefulSet, pods }: Seen): TlsMode => 
   return all.length === pods.length && pods.length === statefulSet!.replicas ? desired : 'optional'
 }
 
-const mayHave = (seen: Seen, purpose: CertificatePurpose, had: TlsMode | undefined): boolean =>
-  !tooOld(seen) &&
-  seen.certificates.some((c) => c.purpose === purpose && (isAvailable(c) || (had ?? 'off') !== 'off'))
+const mayHave = (observed: DecisionInput, purpose: CertificatePurpose, had: TlsMode | undefined): boolean =>
+  !tooOld(observed) &&
+  observed.certificates.some((c) => c.purpose === purpose && (isAvailable(c) || (had ?? 'off') !== 'off'))
 
 /** True if the Secret is usable. Operator-generated Secrets are always created before the pods. */
-const isAvailable = ({ made, fault }: ObservedCertificate): boolean => made || fault === ''
+const isAvailable = ({ generated, error }: ObservedCertificate): boolean => generated || error === ''
 
-const tooOld = ({ resource, version }: Seen): boolean =>
+const tooOld = ({ resource, version }: DecisionInput): boolean =>
   lacksFeature('tls', withDefaults(resource.spec, version).image.tag, version)
 
 /** Returns the condition for a required certificate that the pods cannot get, or null if they get all. */
-const missing = (seen: Seen): ConditionState | null => {
-  const { tls, replicaTls } = decideTls(seen)
-  const lost = seen.certificates.find((c) => (c.purpose === 'tls' ? tls : replicaTls) === 'off')
+const missing = (observed: DecisionInput): ConditionState | null => {
+  const { tls, replicaTls } = decideTls(observed)
+  const lost = observed.certificates.find((c) => (c.purpose === 'tls' ? tls : replicaTls) === 'off')
   if (lost === undefined) return null
-  const { purpose, secretName, fault } = lost
-  if (tooOld(seen))
+  const { purpose, secretName, error } = lost
+  if (tooOld(observed))
     return {
       status: 'False',
       reason: 'UnsupportedVersion',
-      message: `image tag ${withDefaults(seen.resource.spec, seen.version).image.tag} does not support TLS certificates: ${FIELDS[purpose]} requires a newer image`,
+      message: `image tag ${withDefaults(observed.resource.spec, observed.version).image.tag} does not support TLS certificates: ${FIELDS[purpose]} requires a newer image`,
     }
   return {
     status: 'False',
     reason: 'SecretMissing',
-    message: `${FIELDS[purpose]}.secretName: Secret ${secretName} ${fault}`,
+    message: `${FIELDS[purpose]}.secretName: Secret ${secretName} ${error}`,
   }
 }
 
 /** True unless a missing certificate blocks the creation of the StatefulSet. */
-export const certificatesAllowStart = (seen: Seen): boolean =>
-  seen.statefulSet !== null || missing(seen) === null
+export const certificatesAllowStart = (observed: DecisionInput): boolean =>
+  observed.statefulSet !== null || missing(observed) === null
 
-export const waitForCertificate = (v: View): Verdict | null => {
-  const condition = v.seen.statefulSet === null ? missing(v.seen) : null
+export const waitForCertificate = (v: View): Decision | null => {
+  const condition = v.observed.statefulSet === null ? missing(v.observed) : null
   if (condition === null) return null
   const message = `waiting for a certificate before starting the cluster: ${condition.message}`
   return { step: { kind: 'none' }, reason: 'WaitingForCertificate', message }
@@ -90,23 +95,23 @@ export const waitForCertificate = (v: View): Verdict | null => {
  * TLS is not used.
  */
 export const certificatesReady = (v: View): ConditionState | null => {
-  if (v.seen.certificates.length === 0) return null
-  const lost = missing(v.seen)
+  if (v.observed.certificates.length === 0) return null
+  const lost = missing(v.observed)
   if (lost !== null) return lost
-  const gone = v.seen.certificates.find((c) => !c.made && c.fault !== '')
+  const gone = v.observed.certificates.find((c) => !c.generated && c.error !== '')
   if (gone !== undefined)
     return condition(
       'False',
       'SecretMissing',
-      `Secret ${gone.secretName} ${gone.fault}: new pods cannot start`,
+      `Secret ${gone.secretName} ${gone.error}: new pods cannot start`,
     )
   const used = [...v.reports].flatMap(([ordinal, r]) => r.certificates.map((c) => ({ ...c, ordinal })))
-  const unreadable = used.find((c) => c.fault !== '')
+  const unreadable = used.find((c) => c.error !== '')
   if (unreadable !== undefined)
     return condition(
       'False',
       'Unreadable',
-      `${podName(v.name, unreadable.ordinal)} cannot load the new certificate and still uses the previous one: ${unreadable.fault}`,
+      `${podName(v.name, unreadable.ordinal)} cannot load the new certificate and still uses the previous one: ${unreadable.error}`,
     )
   const [first] = used.sort((a, b) => a.expiresMs - b.expiresMs)
   if (first === undefined)
@@ -115,10 +120,10 @@ export const certificatesReady = (v: View): ConditionState | null => {
 }
 
 const expiryCondition = (v: View, { purpose, expiresMs }: CertificateReport): ConditionState => {
-  const { secretName, made } = v.seen.certificates.find((c) => c.purpose === purpose) ?? {}
+  const { secretName, generated } = v.observed.certificates.find((c) => c.purpose === purpose) ?? {}
   const until = `the certificate in Secret ${secretName ?? '?'} expires at ${rfc3339(expiresMs)}`
   const hint =
-    made === true ? '' : ': the operator does not manage this Secret, so renew the certificate yourself'
+    generated === true ? '' : ': the operator does not manage this Secret, so renew the certificate yourself'
   if (expiresMs <= v.nowMs) return condition('False', 'Expired', `${until}${hint}`)
   if (expiresMs - v.nowMs < EXPIRES_SOON_MS) return condition('False', 'ExpiresSoon', `${until}${hint}`)
   return condition('True', 'Valid', until)

@@ -10,14 +10,14 @@ import { podStartProblem } from './lifecycle.ts'
 import { knownVoters, reachedVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReady } from './multicast.ts'
 import {
+  type Decision,
+  faultTolerance,
   memberAt,
   names,
   plural,
   podOf,
   readyPods,
-  spareVoters,
   surging,
-  type Verdict,
   type View,
   voters,
 } from './view.ts'
@@ -35,7 +35,7 @@ const STALLED_AFTER_FAILURES = 3
 const MIN_ANNOUNCES_FOR_IP_CHECK = 200
 /** Reasons of the Ready condition that imply the cluster was once fully formed. */
 const FORMED_REASONS = /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated)$/
-/** Verdict reasons that indicate a problem rather than normal progress. */
+/** Decision reasons that indicate a problem rather than normal progress. */
 const PROBLEM_REASONS =
   /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
 
@@ -46,19 +46,24 @@ const condition = (status: ConditionState['status'], reason: string, message: st
   message,
 })
 
-export const conditionsOf = (v: View, verdict: Verdict, settled: boolean, repeated: number): Condition[] => {
+export const conditionsOf = (
+  v: View,
+  decision: Decision,
+  settled: boolean,
+  repeated: number,
+): Condition[] => {
   const all: Record<ConditionType, ConditionState | null> = {
     Ready: ready(v),
     Progressing: settled
       ? condition('False', 'Reconciled', 'the cluster matches its spec')
       : condition(
-          PROBLEM_REASONS.test(verdict.reason) && verdict.reason !== 'Recovering' ? 'False' : 'True',
-          verdict.reason,
-          verdict.message,
+          PROBLEM_REASONS.test(decision.reason) && decision.reason !== 'Recovering' ? 'False' : 'True',
+          decision.reason,
+          decision.message,
         ),
-    Degraded: degraded(v, verdict),
+    Degraded: degraded(v, decision),
     QuorumAtRisk: quorumAtRisk(v),
-    Stalled: stalled(v, verdict, settled, repeated),
+    Stalled: stalled(v, decision, settled, repeated),
     ClientIPPreserved: clientIPPreserved(v),
     MulticastReady: multicastReady(v),
     CertificatesReady: certificatesReady(v),
@@ -74,7 +79,7 @@ const merged = (v: View, type: string, s: ConditionState): Condition => {
     type,
     ...s,
     lastTransitionTime: kept ? before.lastTransitionTime : rfc3339(v.nowMs),
-    observedGeneration: v.seen.resource.metadata.generation,
+    observedGeneration: v.observed.resource.metadata.generation,
   }
 }
 
@@ -125,16 +130,20 @@ const ready = (v: View): ConditionState => {
 
 const quorumLost = (v: View): boolean => {
   const known = knownVoters(v)
-  const asleep = (v.seen.statefulSet?.replicas ?? 0) === 0
-  return !asleep && v.leader === null && known > 0 && reachedVoters(v) < majority(known) && readyPods(v) === 0
+  const hibernated = (v.observed.statefulSet?.replicas ?? 0) === 0
+  return (
+    !hibernated && v.leader === null && known > 0 && reachedVoters(v) < majority(known) && readyPods(v) === 0
+  )
 }
 
-const degraded = (v: View, verdict: Verdict): ConditionState => {
-  if (PROBLEM_REASONS.test(verdict.reason)) return condition('True', verdict.reason, verdict.message)
+const degraded = (v: View, decision: Decision): ConditionState => {
+  if (PROBLEM_REASONS.test(decision.reason)) return condition('True', decision.reason, decision.message)
   const silent = [...v.silentSince].filter(([i]) => v.pods.has(i) || memberAt(v, i) !== null)
   // Allow more time for a pod that has not joined yet, since it may still be pulling its image.
-  const away = silent.filter(([i, since]) => v.nowMs - since >= (memberAt(v, i) === null ? 120_000 : 15_000))
-  for (const [ordinal, since] of away) {
+  const unreachable = silent.filter(
+    ([i, since]) => v.nowMs - since >= (memberAt(v, i) === null ? 120_000 : 15_000),
+  )
+  for (const [ordinal, since] of unreachable) {
     const why = podStartProblem(v, ordinal)
     return condition(
       'True',
@@ -142,16 +151,16 @@ const degraded = (v: View, verdict: Verdict): ConditionState => {
       `${podOf(v, ordinal)} has been unreachable since ${rfc3339(since)}${why === null ? '' : `; ${why}`}`,
     )
   }
-  const cut = v.members.find((m) => !m.alive && m.ordinal !== null && v.reports.has(m.ordinal))
+  const partitioned = v.members.find((m) => !m.alive && m.ordinal !== null && v.reports.has(m.ordinal))
   if (
-    cut !== undefined &&
-    memberAt(v, cut.ordinal!)?.alive !== true &&
-    v.reports.get(cut.ordinal!)!.birthAwaits === ''
+    partitioned !== undefined &&
+    memberAt(v, partitioned.ordinal!)?.alive !== true &&
+    v.reports.get(partitioned.ordinal!)!.bootstrapPendingReason === ''
   )
     return condition(
       'True',
       'MemberPartitioned',
-      `${cut.name} is reachable from the operator, but not from the leader (${v.leader!.pod})`,
+      `${partitioned.name} is reachable from the operator, but not from the leader (${v.leader!.pod})`,
     )
   for (const ordinal of v.pods.keys()) {
     const why = podStartProblem(v, ordinal)
@@ -162,22 +171,22 @@ const degraded = (v: View, verdict: Verdict): ConditionState => {
     )
       return condition('True', 'PodCannotStart', why)
   }
-  const disk = v.members.find((m) => m.diskFails)?.name ?? nameWith(v, (r) => r.diskFull)
+  const disk = v.members.find((m) => m.diskFailing)?.name ?? nameWith(v, (r) => r.diskFull)
   if (disk !== undefined)
     return condition(
       'True',
       'DiskWriteFailed',
       `${disk} cannot write to its disk: new peers are rejected while it is the leader`,
     )
-  if (v.scale.memory !== '') return condition('True', 'TableNearlyFull', v.scale.memory)
-  const maxReplicas = maxSchedulableReplicas(v.seen, v.spec)
+  if (v.scale.memoryWarning !== '') return condition('True', 'TableNearlyFull', v.scale.memoryWarning)
+  const maxReplicas = maxSchedulableReplicas(v.observed, v.spec)
   if (v.spec.autoscaling === undefined && v.spec.replicas > maxReplicas)
     return condition(
       'True',
       'TooFewNodes',
       `the spec requests ${plural(v.spec.replicas, 'replica')}, but multicast requires one node per replica and only ${maxReplicas} can be scheduled`,
     )
-  const full = nameWith(v, (r) => r.tableShare > 0.95)
+  const full = nameWith(v, (r) => r.tableUsage > 0.95)
   if (full !== undefined)
     return condition(
       'True',
@@ -198,7 +207,7 @@ const quorumAtRisk = (v: View): ConditionState => {
       : condition('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
   const all = voters(v)
   const silent = all.filter((m) => !m.alive)
-  const more = spareVoters(all)
+  const more = faultTolerance(all)
   if (all.length === 1)
     return v.desiredVoters === 1
       ? condition(
@@ -220,26 +229,26 @@ const quorumAtRisk = (v: View): ConditionState => {
   return condition('False', 'FaultTolerant', `the cluster tolerates the loss of ${plural(more, 'voter')}`)
 }
 
-const stalled = (v: View, verdict: Verdict, settled: boolean, repeated: number): ConditionState => {
-  const { failure } = v.seen
+const stalled = (v: View, decision: Decision, settled: boolean, repeated: number): ConditionState => {
+  const { failure } = v.observed
   if (repeated >= STALLED_AFTER_FAILURES && failure !== '')
-    return condition('True', 'RepeatedStepFailure', `step keeps failing (${verdict.message}): ${failure}`)
+    return condition('True', 'RepeatedStepFailure', `step keeps failing (${decision.message}): ${failure}`)
   if (repeated >= STALLED_AFTER_STEPS)
-    return condition('True', 'NoProgress', `step repeated without effect: ${verdict.message}`)
-  const since = waitingSince(v, verdict, settled)
+    return condition('True', 'NoProgress', `step repeated without effect: ${decision.message}`)
+  const since = waitingSince(v, decision, settled)
   if (since !== null && v.nowMs - since >= STALLED_AFTER_MS)
     return condition(
       'True',
       'ProgressDeadlineExceeded',
-      `waiting since ${rfc3339(since)}: ${verdict.message}`,
+      `waiting since ${rfc3339(since)}: ${decision.message}`,
     )
   return condition('False', 'NotStalled', 'reconciliation is not stalled')
 }
 
-const waitingSince = (v: View, verdict: Verdict, settled: boolean): number | null => {
-  if (settled || verdict.step.kind !== 'none') return null
+const waitingSince = (v: View, decision: Decision, settled: boolean): number | null => {
+  if (settled || decision.step.kind !== 'none') return null
   const { waiting } = v.status
-  return waiting?.reason === verdict.reason ? epochMs(waiting.since) : v.nowMs
+  return waiting?.reason === decision.reason ? epochMs(waiting.since) : v.nowMs
 }
 
 /**
@@ -247,7 +256,7 @@ const waitingSince = (v: View, verdict: Verdict, settled: boolean): number | nul
  * with source NAT it would return the address of a node or gateway.
  */
 const clientIPPreserved = (v: View): ConditionState => {
-  const hidden = v.seen.services.find(
+  const hidden = v.observed.services.find(
     (s) => s.externalTrafficPolicy === 'Cluster' && (s.type === 'NodePort' || s.type === 'LoadBalancer'),
   )
   const field = hidden === undefined ? '' : `spec.services.${hidden.protocol}.externalTrafficPolicy`
@@ -259,7 +268,7 @@ const clientIPPreserved = (v: View): ConditionState => {
     )
   const reports = [...v.reports.values()]
   const announces = reports.reduce((sum, r) => sum + r.announces, 0)
-  const privateAnnounces = reports.reduce((sum, r) => sum + r.announcesPrivate, 0)
+  const privateAnnounces = reports.reduce((sum, r) => sum + r.privateAnnounces, 0)
   if (announces < MIN_ANNOUNCES_FOR_IP_CHECK)
     return condition('Unknown', 'NoTraffic', 'too few announces so far to check client IP addresses')
   if (privateAnnounces * 2 < announces)
@@ -280,27 +289,27 @@ const clientIPPreserved = (v: View): ConditionState => {
 /** Returns the whole status except `lastStep`. */
 export const statusOf = (
   v: View,
-  verdict: Verdict,
+  decision: Decision,
   settled: boolean,
   conditions: readonly Condition[],
 ): TrackerClusterStatus => {
   const before = v.status
-  const { leader, seen } = v
+  const { leader, observed } = v
   const reports = [...v.reports.values()]
-  const recovery = verdict.recovery ?? before.recovery
-  const clusterId = verdict.step.kind === 'record-bootstrap' ? verdict.step.clusterID : v.clusterID
+  const recovery = decision.recovery ?? before.recovery
+  const clusterId = decision.step.kind === 'record-bootstrap' ? decision.step.clusterID : v.clusterID
   const sum = (of: (r: MemberReport) => number): number => reports.reduce((n, r) => n + of(r), 0)
   const version = reports.map((r) => r.version).sort(byVersion)[0] ?? before.version
   const voting = leader === null ? before.voters : voters(v).length
   const term = leader?.term ?? before.term
-  const rotating = seen.key?.made === true && seen.key.rotation !== ''
+  const rotating = observed.key?.generated === true && observed.key.rotation !== ''
   return {
-    observedGeneration: seen.resource.metadata.generation,
+    observedGeneration: observed.resource.metadata.generation,
     conditions,
     ...(clusterId === null ? {} : { clusterID: clusterId }),
     ...(leader === null ? {} : { leader: leader.pod }),
     ...(term === undefined ? {} : { term }),
-    replicas: seen.pods.length,
+    replicas: observed.pods.length,
     readyReplicas: readyPods(v),
     ...(voting === undefined ? {} : { voters: voting }),
     desiredReplicas: v.scale.replicas,
@@ -315,17 +324,17 @@ export const statusOf = (
     peers: smoothed(before.peers, leader?.report.peers ?? before.peers ?? 0),
     ...(version === undefined ? {} : { version }),
     members: membersOf(v),
-    ...(v.scale.window === null ? {} : { autoscaling: v.scale.window }),
-    ...(rotating ? { networkKey: { rotation: seen.key!.rotation, phase: seen.key!.phase } } : {}),
+    ...(v.scale.autoscalingState === null ? {} : { autoscaling: v.scale.autoscalingState }),
+    ...(rotating ? { networkKey: { rotation: observed.key!.rotation, phase: observed.key!.phase } } : {}),
     ...(recovery === undefined ? {} : { recovery }),
     ...(surging(v) ? { surge: true } : {}),
-    ...waitingOf(v, verdict, settled),
+    ...waitingOf(v, decision, settled),
   }
 }
 
-const waitingOf = (v: View, verdict: Verdict, settled: boolean): Pick<TrackerClusterStatus, 'waiting'> => {
-  const since = waitingSince(v, verdict, settled)
-  return since === null ? {} : { waiting: { reason: verdict.reason, since: rfc3339(since) } }
+const waitingOf = (v: View, decision: Decision, settled: boolean): Pick<TrackerClusterStatus, 'waiting'> => {
+  const since = waitingSince(v, decision, settled)
+  return since === null ? {} : { waiting: { reason: decision.reason, since: rfc3339(since) } }
 }
 
 /** Rounds to two significant digits, and keeps the previous value if it is within 10%. */
@@ -338,7 +347,7 @@ const ORDER = new Intl.Collator('en', { numeric: true })
 const byVersion = (a: string, b: string): number => ORDER.compare(a, b)
 
 const membersOf = (v: View): MemberState[] => {
-  const n = Math.max(v.seen.statefulSet?.replicas ?? 0, ...[...v.pods.keys()].map((i) => i + 1))
+  const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.pods.keys()].map((i) => i + 1))
   return Array.from({ length: n }, (_, i) => memberState(v, i))
 }
 
@@ -350,7 +359,8 @@ const memberState = (v: View, ordinal: number): MemberState => {
   const id = member?.id ?? (report?.memberID || undefined)
   const version = report?.version
   const detail =
-    podStartProblem(v, ordinal) ?? (report?.birthAwaits || report?.removed || report?.notReady || '')
+    podStartProblem(v, ordinal) ??
+    (report?.bootstrapPendingReason || report?.removed || report?.notReadyReason || '')
   const lag =
     member === null || !member.alive || member.lag === null ? undefined : coarse(member.lag, member.caughtUp)
   return {
@@ -380,6 +390,6 @@ const roleOf = (v: View, ordinal: number): MemberState['role'] => {
     const own = report?.members.find((m) => m.id === report.memberID)
     return own === undefined ? 'Joining' : own.voter ? 'Voter' : 'Learner'
   }
-  if (member.leads) return 'Leader'
+  if (member.isLeader) return 'Leader'
   return member.voter ? 'Voter' : 'Learner'
 }

@@ -15,34 +15,34 @@ import { decideXdp } from './xdp.ts'
 type DecisionInput = Omit<Observed, 'drift'>
 
 /** Returns the recorded cluster ID, or else one that a replica reports. Returns null if there is neither. */
-export const clusterIdOf = (seen: DecisionInput): string | null => {
-  const recorded = recordedId(seen)
+export const clusterIdOf = (observed: DecisionInput): string | null => {
+  const recorded = recordedId(observed)
   if (recorded !== null) return recorded
-  const reported = seen.members.map((m) => m.report?.clusterID ?? '').filter((id) => id !== '')
+  const reported = observed.members.map((m) => m.report?.clusterID ?? '').filter((id) => id !== '')
   return reported[0] ?? null
 }
 
 /** Returns the cluster ID from the status or, if the status was lost, from the ConfigMap. */
-export const recordedId = (seen: DecisionInput): string | null => {
-  const inStatus = seen.resource.status?.clusterID ?? ''
+export const recordedId = (observed: DecisionInput): string | null => {
+  const inStatus = observed.resource.status?.clusterID ?? ''
   if (inStatus !== '') return inStatus
-  return seen.config?.clusterID ?? null
+  return observed.config?.clusterID ?? null
 }
 
-export const decide = (seen: DecisionInput): Decisions => {
-  const { statefulSet, claims } = seen
+export const decide = (observed: DecisionInput): Decisions => {
+  const { statefulSet, claims } = observed
   const highest = Math.max(-1, ...claims.map((c) => c.ordinal))
   const size = statefulSet?.size ?? Math.max(1, highest + 1)
   return {
-    bootstrap: bootstrapMode(seen),
-    clusterID: recordedId(seen),
+    bootstrap: bootstrapMode(observed),
+    clusterID: recordedId(observed),
     replicas: statefulSet?.replicas ?? size,
     size,
-    targets: targets(seen),
-    multicast: decideMulticast(seen),
-    xdp: decideXdp(seen),
-    ...decideTls(seen),
-    startPods: startPods(seen) && certificatesAllowStart(seen),
+    targets: targets(observed),
+    multicast: decideMulticast(observed),
+    xdp: decideXdp(observed),
+    ...decideTls(observed),
+    startPods: startPods(observed) && certificatesAllowStart(observed),
   }
 }
 
@@ -59,9 +59,9 @@ export const perReplicaServiceCount = (spec: TrackerClusterSpec): number => {
  * Returns the current target of each per-replica Service. A Service that does not exist yet targets its own
  * replica.
  */
-const targets = ({ resource, ownServices }: DecisionInput): number[] =>
+const targets = ({ resource, replicaServices }: DecisionInput): number[] =>
   Array.from({ length: perReplicaServiceCount(resource.spec) }, (_, i) => {
-    const existing = ownServices.find((s) => s.ordinal === i && s.target !== null)
+    const existing = replicaServices.find((s) => s.ordinal === i && s.target !== null)
     return existing?.target ?? i
   })
 
@@ -69,16 +69,16 @@ const targets = ({ resource, ownServices }: DecisionInput): number[] =>
  * Returns the bootstrap mode, which never changes from `join` back to `create`. `create` is chosen only if no
  * prior state exists, because existing claims or a restored volume may already hold a cluster.
  */
-const bootstrapMode = (seen: DecisionInput): BootstrapMode => {
-  if (recordedId(seen) !== null) return 'join'
-  if (seen.config !== null) return seen.config.bootstrap
-  if (seen.resource.spec.restoreFrom !== undefined) return 'join'
-  return seen.claims.length > 0 || seen.statefulSet !== null ? 'join' : 'create'
+const bootstrapMode = (observed: DecisionInput): BootstrapMode => {
+  if (recordedId(observed) !== null) return 'join'
+  if (observed.config !== null) return observed.config.bootstrap
+  if (observed.resource.spec.restoreFrom !== undefined) return 'join'
+  return observed.claims.length > 0 || observed.statefulSet !== null ? 'join' : 'create'
 }
 
 /** False while pod 0's volume still has to be restored from a backup. */
-const startPods = (seen: DecisionInput): boolean => {
-  if (seen.statefulSet !== null || recordedId(seen) !== null) return true
-  if (seen.resource.spec.restoreFrom === undefined) return true
-  return seen.jobs.some((j) => j.purpose === 'restore' && j.state === 'succeeded')
+const startPods = (observed: DecisionInput): boolean => {
+  if (observed.statefulSet !== null || recordedId(observed) !== null) return true
+  if (observed.resource.spec.restoreFrom === undefined) return true
+  return observed.jobs.some((j) => j.purpose === 'restore' && j.state === 'succeeded')
 }

@@ -5,25 +5,25 @@
 
 import { ANNOTATIONS } from '../api/labels.ts'
 import { keyName } from '../api/names.ts'
-import { type Verdict, type View, wait } from './view.ts'
+import { type Decision, type View, wait } from './view.ts'
 
-export const keyMissing = (v: View): Verdict | null => {
+export const keyMissing = (v: View): Decision | null => {
   const { secretName, key } = v.spec.networkKey
-  const seen = v.seen.key
-  if (secretName === undefined || (seen !== null && seen.names.length > 0)) return null
+  const observed = v.observed.key
+  if (secretName === undefined || (observed !== null && observed.names.length > 0)) return null
   return wait(
     'NetworkKeyMissing',
-    seen === null
+    observed === null
       ? `spec.networkKey.secretName: Secret ${secretName} not found`
       : `spec.networkKey: Secret ${secretName} has no valid network key in entry ${key} (generate one with openssl rand -hex 32)`,
   )
 }
 
-export const rotation = (v: View): Verdict | null => {
-  const key = v.seen.key
-  if (key === null || !key.made) return null
-  const requested = v.seen.resource.metadata.annotations?.[ANNOTATIONS.rotateKey] ?? ''
-  const step = (phase: 'add' | 'swap' | 'drop', value: string, message: string): Verdict => ({
+export const rotation = (v: View): Decision | null => {
+  const key = v.observed.key
+  if (key === null || !key.generated) return null
+  const requested = v.observed.resource.metadata.annotations?.[ANNOTATIONS.rotateKey] ?? ''
+  const step = (phase: 'add' | 'swap' | 'drop', value: string, message: string): Decision => ({
     step: { kind: 'rotate-key', phase, secretName: keyName(v.name), rotation: value, from: key.names },
     reason: 'RotatingKey',
     message,
@@ -50,12 +50,12 @@ export const rotation = (v: View): Verdict | null => {
  * other steps.
  */
 export const rotating = (v: View): string | null =>
-  v.seen.key === null || v.seen.key.phase === 'Done'
+  v.observed.key === null || v.observed.key.phase === 'Done'
     ? null
-    : `rotating the network key (${v.seen.key.phase}): waiting for every replica to load the updated Secret, which takes a minute or two`
+    : `rotating the network key (${v.observed.key.phase}): waiting for every replica to load the updated Secret, which takes a minute or two`
 
 const onAllReplicas = (v: View, fits: (known: readonly string[]) => boolean): boolean => {
-  const n = v.seen.statefulSet?.replicas ?? 0
+  const n = v.observed.statefulSet?.replicas ?? 0
   if (n === 0) return false
   for (let i = 0; i < n; i++) {
     const report = v.reports.get(i)

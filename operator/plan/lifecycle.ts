@@ -7,20 +7,20 @@ import { ordinalOf } from '../api/names.ts'
 import { bytesOf } from '../api/units.ts'
 import { formatFieldErrors, validate } from '../api/validate.ts'
 import { clusterIdOf } from './decisions.ts'
-import { plural, podOf, resize, type Verdict, type View, wait } from './view.ts'
+import { type Decision, plural, podOf, resize, type View, wait } from './view.ts'
 
 /** A finalizer is needed only if volumes must be purged or deleted with the cluster. */
 const needsFinalizer = (v: View): boolean => v.spec.purgeOnDelete || v.spec.storage.retention === 'Delete'
 
-export const beingDeleted = (v: View): Verdict | null => {
-  const { metadata } = v.seen.resource
+export const beingDeleted = (v: View): Decision | null => {
+  const { metadata } = v.observed.resource
   if (metadata.deletionTimestamp === undefined) return null
   if (!(metadata.finalizers ?? []).includes(FINALIZER))
     return wait(
       'Deleting',
       'the cluster is being deleted; Kubernetes removes its objects, and its volumes are retained',
     )
-  const { statefulSet } = v.seen
+  const { statefulSet } = v.observed
   if (statefulSet !== null && statefulSet.replicas > 0)
     return {
       step: resize(v, 0, 'delete'),
@@ -36,12 +36,12 @@ export const beingDeleted = (v: View): Verdict | null => {
 }
 
 /** Runs a purge Job for each volume. Returns null when all have succeeded. */
-const purgeVolumes = (v: View): Verdict | null => {
+const purgeVolumes = (v: View): Decision | null => {
   if (!v.spec.purgeOnDelete) return null
   // A terminating claim was already purged, and its Job was deleted with it.
   const left = [...v.claims.values()].filter((c) => !c.deleting).map((c) => c.ordinal)
   for (const ordinal of left.sort((a, b) => a - b)) {
-    const job = v.seen.jobs.find((j) => j.purpose === 'purge' && j.ordinal === ordinal)
+    const job = v.observed.jobs.find((j) => j.purpose === 'purge' && j.ordinal === ordinal)
     if (job === undefined)
       return {
         step: { kind: 'run-job', purpose: 'purge', ordinal },
@@ -59,7 +59,7 @@ const purgeVolumes = (v: View): Verdict | null => {
   return null
 }
 
-const deleteClaims = (v: View): Verdict | null => {
+const deleteClaims = (v: View): Decision | null => {
   if (v.spec.storage.retention !== 'Delete') return null
   const claim = [...v.claims.values()].find((c) => !c.deleting)
   if (claim !== undefined)
@@ -71,14 +71,14 @@ const deleteClaims = (v: View): Verdict | null => {
   return v.claims.size > 0 ? wait('Deleting', 'waiting for volumes to be deleted') : null
 }
 
-const finished = (): Verdict => ({
+const finished = (): Decision => ({
   step: { kind: 'remove-finalizer' },
   reason: 'Deleted',
   message: 'cleanup is complete',
 })
 
-export const invalidSpec = (v: View): Verdict | null => {
-  const errors = validate(v.seen.resource)
+export const invalidSpec = (v: View): Decision | null => {
+  const errors = validate(v.observed.resource)
   if (errors.length === 0) return null
   return wait(
     'InvalidSpec',
@@ -86,14 +86,16 @@ export const invalidSpec = (v: View): Verdict | null => {
   )
 }
 
-export const paused = (v: View): Verdict | null =>
+export const paused = (v: View): Decision | null =>
   v.spec.paused ? wait('Paused', 'spec.paused is set: the operator only updates the status') : null
 
-export const staleCache = (v: View): Verdict | null =>
-  v.seen.stale === null ? null : wait('StaleCache', `waiting for the cache to catch up: ${v.seen.stale}`, 200)
+export const staleCache = (v: View): Decision | null =>
+  v.observed.stale === null
+    ? null
+    : wait('StaleCache', `waiting for the cache to catch up: ${v.observed.stale}`, 200)
 
-export const finalizer = (v: View): Verdict | null => {
-  const has = (v.seen.resource.metadata.finalizers ?? []).includes(FINALIZER)
+export const finalizer = (v: View): Decision | null => {
+  const has = (v.observed.resource.metadata.finalizers ?? []).includes(FINALIZER)
   if (needsFinalizer(v) === has) return null
   return has
     ? {
@@ -108,13 +110,13 @@ export const finalizer = (v: View): Verdict | null => {
       }
 }
 
-export const objectsDiffer = (v: View): Verdict | null => {
-  const { decided, seen } = v
-  const objects = seen.drift.filter((d) => d.kind !== 'StatefulSet' || decided.startPods)
+export const objectsDiffer = (v: View): Decision | null => {
+  const { decisions, observed } = v
+  const objects = observed.drift.filter((d) => d.kind !== 'StatefulSet' || decisions.startPods)
   if (objects.length === 0) return null
   const absent = objects.every((o) => o.absent)
   return {
-    step: { kind: 'apply', objects: objects.map(({ kind, name }) => ({ kind, name })), decided },
+    step: { kind: 'apply', objects: objects.map(({ kind, name }) => ({ kind, name })), decisions },
     reason: absent ? 'Creating' : 'Applying',
     message: `${absent ? 'creating' : 'updating'} ${objects.map((o) => `${o.kind} ${o.name}`).join(', ')}`,
   }
@@ -124,7 +126,7 @@ export const objectsDiffer = (v: View): Verdict | null => {
  * Halts the planner if a replica reports a different cluster ID, because any step could destroy one of the
  * two clusters.
  */
-export const foreignCluster = (v: View): Verdict | null => {
+export const foreignCluster = (v: View): Decision | null => {
   if (v.clusterID === null) return null
   for (const [ordinal, r] of v.reports)
     if (r.clusterID !== '' && r.clusterID !== v.clusterID)
@@ -136,9 +138,9 @@ export const foreignCluster = (v: View): Verdict | null => {
   return null
 }
 
-export const bootstrap = (v: View): Verdict | null => {
+export const bootstrap = (v: View): Decision | null => {
   if (v.clusterID !== null) return null
-  const id = clusterIdOf(v.seen)
+  const id = clusterIdOf(v.observed)
   if (id !== null)
     return {
       step: { kind: 'record-bootstrap', clusterID: id },
@@ -147,12 +149,14 @@ export const bootstrap = (v: View): Verdict | null => {
     }
   const restoring = restore(v)
   if (restoring !== null) return restoring
-  const awaits = [...v.reports.values()].find((r) => r.birthAwaits !== '')?.birthAwaits
-  if (v.decided.bootstrap === 'join' && v.spec.restoreFrom === undefined)
+  const pendingReason = [...v.reports.values()].find(
+    (r) => r.bootstrapPendingReason !== '',
+  )?.bootstrapPendingReason
+  if (v.decisions.bootstrap === 'join' && v.spec.restoreFrom === undefined)
     return wait(
       'WaitingForExistingCluster',
       `found existing volumes (${[...v.claims.values()].map((c) => c.name).join(', ')}), so no new cluster is bootstrapped: ` +
-        `waiting for the cluster stored on them to start${awaits === undefined ? '' : ` (${awaits})`}. If they hold no cluster, delete them and this resource`,
+        `waiting for the cluster stored on them to start${pendingReason === undefined ? '' : ` (${pendingReason})`}. If they hold no cluster, delete them and this resource`,
     )
   return wait('Starting', podStartProblem(v, 0) ?? 'the first replica is starting', 500)
 }
@@ -166,9 +170,9 @@ export const podStartProblem = (v: View, ordinal: number): string | null => {
   return `${pod.name} is not running: ${pod.waiting}${code}${message}`
 }
 
-const restore = (v: View): Verdict | null => {
-  if (v.spec.restoreFrom === undefined || v.decided.startPods) return null
-  const job = v.seen.jobs.find((j) => j.purpose === 'restore')
+const restore = (v: View): Decision | null => {
+  if (v.spec.restoreFrom === undefined || v.decisions.startPods) return null
+  const job = v.observed.jobs.find((j) => j.purpose === 'restore')
   if (job === undefined)
     return {
       step: { kind: 'run-job', purpose: 'restore', ordinal: 0 },
@@ -183,10 +187,10 @@ const restore = (v: View): Verdict | null => {
   return wait('Restoring', "waiting for the backup to be restored to the first replica's volume")
 }
 
-export const hibernation = (v: View): Verdict | null => {
-  const { statefulSet } = v.seen
+export const hibernation = (v: View): Decision | null => {
+  const { statefulSet } = v.observed
   if (statefulSet === null) return null
-  if (!v.spec.hibernated) return wake(v, statefulSet.replicas, statefulSet.size)
+  if (!v.spec.hibernated) return resume(v, statefulSet.replicas, statefulSet.size)
   if (statefulSet.replicas > 0)
     return {
       step: resize(v, 0, 'hibernate'),
@@ -205,7 +209,7 @@ export const hibernation = (v: View): Verdict | null => {
  * Restores the StatefulSet's size after hibernation. This also undoes an external scale-down, which would not
  * have removed the Raft members.
  */
-const wake = (v: View, replicas: number, size: number): Verdict | null => {
+const resume = (v: View, replicas: number, size: number): Decision | null => {
   if (replicas >= size) return null
   const before =
     replicas === 0 ? 'is resuming from hibernation' : `was scaled down to ${replicas} outside the operator`
@@ -217,8 +221,8 @@ const wake = (v: View, replicas: number, size: number): Verdict | null => {
 }
 
 /** Deletes the claims of ordinals that were scaled away, if the retention policy is Delete. */
-export const leftoverClaims = (v: View): Verdict | null => {
-  const { statefulSet } = v.seen
+export const leftoverClaims = (v: View): Decision | null => {
+  const { statefulSet } = v.observed
   if (statefulSet === null || v.leader === null || v.spec.storage.retention !== 'Delete') return null
   const claim = [...v.claims.values()].find(
     (c) =>
@@ -236,8 +240,8 @@ export const leftoverClaims = (v: View): Verdict | null => {
  * Expands claims that are smaller than `spec.storage.size`. The CRD schema rejects a decrease. Claims that no
  * replica uses are left unchanged.
  */
-export const expandClaims = (v: View): Verdict | null => {
-  const { statefulSet } = v.seen
+export const expandClaims = (v: View): Decision | null => {
+  const { statefulSet } = v.observed
   const { size } = v.spec.storage
   const bytes = bytesOf(size) ?? 0
   if (statefulSet === null || v.leader === null) return null

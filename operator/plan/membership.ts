@@ -6,7 +6,9 @@ import type { MemberReport } from '../api/observed.ts'
 import { majority, oddUpTo, rfc3339 } from '../api/units.ts'
 import {
   claimOf,
+  type Decision,
   desiredPodCount,
+  faultTolerance,
   type Leader,
   type Member,
   memberAt,
@@ -15,10 +17,8 @@ import {
   podOf,
   readyPods,
   resize,
-  spareVoters,
   surging,
   transferTarget,
-  type Verdict,
   type View,
   voters,
   wait,
@@ -40,7 +40,7 @@ const BAD_VOLUME_EXIT_CODES: readonly (number | null)[] = [65, 74, 78]
 /**
  * Waits while there is no leader. Membership cannot change then, and any other step could make things worse.
  */
-export const noLeader = (v: View): Verdict | null => {
+export const noLeader = (v: View): Decision | null => {
   if (v.leader !== null) return null
   const reached = reachedVoters(v)
   const known = knownVoters(v)
@@ -83,8 +83,8 @@ export const reachedVoters = (v: View): number => {
   return ours.filter((r) => reported.some((m) => m.id === r.memberID)).length
 }
 
-export const changeInProgress = (v: View): Verdict | null =>
-  v.leader?.report.changing === true
+export const changeInProgress = (v: View): Decision | null =>
+  v.leader?.report.membershipChanging === true
     ? wait('MembershipChanging', 'waiting for a Raft membership change to commit', 500)
     : null
 
@@ -92,16 +92,16 @@ export const changeInProgress = (v: View): Verdict | null =>
  * Replaces a replica that reports it was removed, or that has long been unknown to the leader. It could never
  * rejoin with its current volume.
  */
-export const replaceRemovedMember = (v: View): Verdict | null => {
+export const replaceRemovedMember = (v: View): Decision | null => {
   for (const [ordinal, r] of v.reports) {
     const pod = v.pods.get(ordinal)
     if (pod === undefined || pod.deleting || ordinal >= desiredPodCount(v)) continue
     if (memberAt(v, ordinal)?.alive === true) continue
-    const unknown = r.birthAwaits === '' && !v.members.some((m) => m.id === r.memberID)
+    const unknown = r.bootstrapPendingReason === '' && !v.members.some((m) => m.id === r.memberID)
     const forLong = !pod.ready && v.nowMs - pod.createdMs >= v.spec.replaceAfterSeconds * 1000
     if (r.removed === '' && !(unknown && forLong)) continue
     const why = r.removed === '' ? `member ID ${r.memberID} is unknown` : r.removed
-    return replaceVerdict(
+    return replaceDecision(
       v,
       ordinal,
       'RemovedMemberRunning',
@@ -115,7 +115,7 @@ export const replaceRemovedMember = (v: View): Verdict | null => {
  * Replaces a replica that has been unreachable from both the operator and the leader for longer than the
  * grace period.
  */
-export const replaceLostMember = (v: View): Verdict | null => {
+export const replaceLostMember = (v: View): Decision | null => {
   const graceMs = v.spec.replaceAfterSeconds * 1000
   for (const [ordinal, since] of [...v.silentSince].sort(([a], [b]) => a - b)) {
     if (ordinal >= desiredPodCount(v)) continue
@@ -129,7 +129,7 @@ export const replaceLostMember = (v: View): Verdict | null => {
     if (NON_VOLUME_FAILURES.test(pod.waiting) && !BAD_VOLUME_EXIT_CODES.includes(pod.exitCode)) continue
     const others = voters(v).filter((m) => m.ordinal !== ordinal)
     if (others.filter((m) => m.alive).length < majority(voters(v).length)) continue
-    return replaceVerdict(
+    return replaceDecision(
       v,
       ordinal,
       'MemberLost',
@@ -139,7 +139,7 @@ export const replaceLostMember = (v: View): Verdict | null => {
   return null
 }
 
-const replaceVerdict = (v: View, ordinal: number, reason: string, why: string): Verdict => ({
+const replaceDecision = (v: View, ordinal: number, reason: string, why: string): Decision => ({
   step: {
     kind: 'replace-member',
     ordinal,
@@ -154,13 +154,13 @@ const replaceVerdict = (v: View, ordinal: number, reason: string, why: string): 
 })
 
 /** Waits while a new member catches up to replace a lost voter. The replicas make the swap themselves. */
-export const waitForReplacement = (v: View): Verdict | null => {
-  const newcomer = v.members.find((m) => m.replaces !== '0' && m.alive)
-  return newcomer === undefined
+export const waitForReplacement = (v: View): Decision | null => {
+  const replacement = v.members.find((m) => m.replaces !== '0' && m.alive)
+  return replacement === undefined
     ? null
     : wait(
         'Replacing',
-        `waiting for ${newcomer.name} to catch up and replace the lost member of the same name`,
+        `waiting for ${replacement.name} to catch up and replace the lost member of the same name`,
         1000,
       )
 }
@@ -168,12 +168,12 @@ export const waitForReplacement = (v: View): Verdict | null => {
 /**
  * Removes unreachable members that have no desired pod, such as those left by manual changes or a recovery.
  */
-export const removeOrphanedMember = (v: View): Verdict | null => {
+export const removeOrphanedMember = (v: View): Decision | null => {
   const leader = v.leader!
-  const limit = Math.max(desiredPodCount(v), v.seen.statefulSet?.replicas ?? 0)
+  const limit = Math.max(desiredPodCount(v), v.observed.statefulSet?.replicas ?? 0)
   const orphan = v.members.find((m) => !m.alive && (m.ordinal === null || m.ordinal >= limit))
   if (orphan === undefined || !canRemove(v, orphan)) return null
-  return removeVerdict(
+  return removeDecision(
     leader,
     orphan,
     'OrphanedMember',
@@ -183,7 +183,7 @@ export const removeOrphanedMember = (v: View): Verdict | null => {
 
 /** True if a majority of the remaining voters is alive after removing this member. */
 const canRemove = (v: View, m: Member): boolean =>
-  !m.voter || spareVoters(voters(v).filter((o) => o.id !== m.id)) >= 0
+  !m.voter || faultTolerance(voters(v).filter((o) => o.id !== m.id)) >= 0
 
 /**
  * Short requeue delay after a removal. Until the pod leaves the Services, clients are routed to a replica
@@ -192,7 +192,7 @@ const canRemove = (v: View, m: Member): boolean =>
 const LEAVING_MS = 100
 const DRAIN_MS = 250
 
-const removeVerdict = (leader: Leader, m: Member, reason: string, why: string): Verdict => ({
+const removeDecision = (leader: Leader, m: Member, reason: string, why: string): Decision => ({
   step: { kind: 'remove-member', at: leader.pod, member: m.id, name: m.name },
   requeueMs: LEAVING_MS,
   reason,
@@ -203,7 +203,7 @@ const removeVerdict = (leader: Leader, m: Member, reason: string, why: string): 
  * Adjusts the voters to the desired odd number. Promotes learners that have caught up, or demotes excess
  * voters.
  */
-export const adjustVoters = (v: View): Verdict | null => {
+export const adjustVoters = (v: View): Decision | null => {
   const leader = v.leader!
   const now = voters(v)
   if (departingLeader(v) !== null) return null
@@ -220,10 +220,10 @@ export const adjustVoters = (v: View): Verdict | null => {
   const limit = Math.min(now.length, Math.max(v.desiredVoters, oddUpTo(target)))
   if (limit >= now.length) return null
   const demoted = now
-    .filter((m) => !m.leads)
+    .filter((m) => !m.isLeader)
     .sort((a, b) => Number(a.alive) - Number(b.alive) || rank(b) - rank(a))
     .slice(0, now.length - limit)
-  if (spareVoters(now.filter((m) => !demoted.includes(m))) < 0)
+  if (faultTolerance(now.filter((m) => !demoted.includes(m))) < 0)
     return wait('QuorumAtRisk', `cannot demote ${names(demoted)}: too few of the other voters are reachable`)
   return {
     step: { kind: 'demote', at: leader.pod, members: demoted.map((m) => m.id) },
@@ -236,12 +236,12 @@ const rank = (m: Member): number => m.ordinal ?? Number.MAX_SAFE_INTEGER
 
 const candidates = (v: View): Member[] =>
   v.members
-    .filter((m) => !m.voter && m.caughtUp && m.replaces === '0' && !m.diskFails && !m.draining)
+    .filter((m) => !m.voter && m.caughtUp && m.replaces === '0' && !m.diskFailing && !m.draining)
     .filter((m) => m.ordinal !== null && m.ordinal < v.scale.replicas)
     .sort((a, b) => rank(a) - rank(b))
 
-export const grow = (v: View): Verdict | null => {
-  const { statefulSet } = v.seen
+export const grow = (v: View): Decision | null => {
+  const { statefulSet } = v.observed
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas >= targetSize) return null
   const n = statefulSet.replicas
@@ -267,7 +267,7 @@ export const grow = (v: View): Verdict | null => {
 }
 
 /** Deletes a leftover claim. A replica with the data of a removed member could never join. */
-const deleteUsedClaim = (v: View, ordinal: number): Verdict => {
+const deleteUsedClaim = (v: View, ordinal: number): Decision => {
   const claim = v.claims.get(ordinal)!
   if (claim.deleting)
     return wait('ScalingUp', `waiting for the old volume of ${podOf(v, ordinal)} to be deleted`, 500)
@@ -285,9 +285,9 @@ const deleteUsedClaim = (v: View, ordinal: number): Verdict => {
  * Drains a replica before its removal. Otherwise its clients would get no response until the load balancers
  * notice.
  */
-const drainBeforeRemoval = (v: View, m: Member, ordinal: number): Verdict | null => {
+const drainBeforeRemoval = (v: View, m: Member, ordinal: number): Decision | null => {
   const [report, pod] = [v.reports.get(ordinal), v.pods.get(ordinal)]
-  if (m.leads || report === undefined || pod === undefined || pod.deleting || !pod.ready) return null
+  if (m.isLeader || report === undefined || pod === undefined || pod.deleting || !pod.ready) return null
   if (report.draining)
     return wait('ScalingDown', `waiting for ${pod.name} to drain before removing it`, DRAIN_MS)
   return {
@@ -299,7 +299,7 @@ const drainBeforeRemoval = (v: View, m: Member, ordinal: number): Verdict | null
 }
 
 /** Undoes the drain of a replica whose scale-down was canceled. */
-export const undoDrain = (v: View): Verdict | null => {
+export const undoDrain = (v: View): Decision | null => {
   for (const [ordinal, report] of v.reports) {
     const pod = v.pods.get(ordinal)
     if (!report.draining || ordinal >= desiredPodCount(v) || pod === undefined || pod.deleting) continue
@@ -322,8 +322,8 @@ const departingLeader = (v: View): Leader | null =>
  * Scales down by one replica: transfers leadership if needed, drains the highest ordinal, removes its Raft
  * member, and then shrinks the StatefulSet. The volume is handled afterwards.
  */
-export const shrink = (v: View): Verdict | null => {
-  const { statefulSet } = v.seen
+export const shrink = (v: View): Decision | null => {
+  const { statefulSet } = v.observed
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas <= targetSize) return null
   const leader = v.leader!
@@ -348,16 +348,16 @@ export const shrink = (v: View): Verdict | null => {
       reason: 'ScalingDown',
       message: `${podOf(v, top)} is no longer a member: scaling down to ${plural(top, 'replica')}`,
     }
-  if (member.leads && !v.members.some((m) => !m.leads && m.caughtUp && (m.ordinal ?? top) < top))
+  if (member.isLeader && !v.members.some((m) => !m.isLeader && m.caughtUp && (m.ordinal ?? top) < top))
     return wait(
       'ScalingDown',
       `cannot remove ${leader.pod} yet: it is the only voter and no other replica has caught up`,
     )
-  if (!member.leads && !canRemove(v, member))
+  if (!member.isLeader && !canRemove(v, member))
     return wait('QuorumAtRisk', `cannot remove ${member.name}: too few of the other voters are reachable`)
   const drain = drainBeforeRemoval(v, member, top)
   if (drain !== null) return drain
-  return removeVerdict(
+  return removeDecision(
     leader,
     member,
     'ScalingDown',

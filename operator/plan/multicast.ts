@@ -10,7 +10,7 @@ import { FIRST_VERSION_WITH, lacksFeature } from '../api/versions.ts'
 import type { View } from './view.ts'
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
-type Refusal = { readonly reason: string; readonly message: string }
+type Rejection = { readonly reason: string; readonly message: string }
 
 /** The parts of the observed state that the decision depends on. */
 type DecisionInput = Pick<Observed, 'resource' | 'statefulSet' | 'multicast' | 'version'>
@@ -19,17 +19,20 @@ type DecisionInput = Pick<Observed, 'resource' | 'statefulSet' | 'multicast' | '
  * True if pods get the sidecar. Once enabled, it stays as long as the spec requests it and the image supports
  * it.
  */
-export const decideMulticast = (seen: DecisionInput): boolean => {
-  if (seen.multicast === null) return false
-  const refused = refusal(seen, seen.multicast)
-  return refused === null || (seen.statefulSet?.multicast === true && refused.reason !== 'UnsupportedVersion')
+export const decideMulticast = (observed: DecisionInput): boolean => {
+  if (observed.multicast === null) return false
+  const rejected = rejection(observed, observed.multicast)
+  return (
+    rejected === null ||
+    (observed.statefulSet?.multicast === true && rejected.reason !== 'UnsupportedVersion')
+  )
 }
 
 /** Returns why multicast cannot work, or null if no obstacle is known. */
-const refusal = (seen: DecisionInput, environment: ObservedMulticast): Refusal | null => {
-  const spec = withDefaults(seen.resource.spec, seen.version)
-  const { nodes, holders, rival, podSecurity } = environment
-  if (lacksFeature('multicast', spec.image.tag, seen.version))
+const rejection = (observed: DecisionInput, environment: ObservedMulticast): Rejection | null => {
+  const spec = withDefaults(observed.resource.spec, observed.version)
+  const { nodes, portUsers, conflictingCluster, podSecurity } = environment
+  if (lacksFeature('multicast', spec.image.tag, observed.version))
     return {
       reason: 'UnsupportedVersion',
       message: `image tag ${spec.image.tag} has no multicast sidecar, which requires version ${FIRST_VERSION_WITH.multicast.join('.')} or later`,
@@ -38,18 +41,19 @@ const refusal = (seen: DecisionInput, environment: ObservedMulticast): Refusal |
     return {
       reason: 'PodSecurity',
       message:
-        `namespace ${seen.resource.metadata.namespace} enforces Pod Security "${podSecurity}", which forbids host networking: ` +
+        `namespace ${observed.resource.metadata.namespace} enforces Pod Security "${podSecurity}", which forbids host networking: ` +
         'label it pod-security.kubernetes.io/enforce=privileged, or move the cluster to a dedicated namespace',
     }
-  if (rival !== '')
+  if (conflictingCluster !== '')
     return {
       reason: 'MulticastGroupInUse',
-      message: `TrackerCluster ${rival} already listens on ${spec.multicast.group}, so each request would get two responses: choose a different spec.multicast.group`,
+      message: `TrackerCluster ${conflictingCluster} already listens on ${spec.multicast.group}, so each request would get two responses: choose a different spec.multicast.group`,
     }
-  const needed = nodesNeeded(spec, seen.statefulSet?.size ?? 0)
+  const needed = nodesNeeded(spec, observed.statefulSet?.size ?? 0)
   if (nodes === null || nodes >= needed) return null
   const surge = spec.rollout.surge ? ' (including one for spec.rollout.surge)' : ''
-  const held = holders.length === 0 ? '' : `; ${holders.join(', ')} uses the same host ports on other nodes`
+  const held =
+    portUsers.length === 0 ? '' : `; ${portUsers.join(', ')} uses the same host ports on other nodes`
   return {
     reason: 'TooFewNodes',
     message: `multicast requires one node per replica: ${needed} needed${surge}, ${nodes} available${held}`,
@@ -63,10 +67,10 @@ const nodesNeeded = (spec: ResolvedSpec, size: number): number =>
  * Returns the maximum number of replicas that the eligible nodes can hold, and at least the current size.
  * Returns Infinity if it is unknown or multicast is off.
  */
-export const maxSchedulableReplicas = (seen: DecisionInput, spec: ResolvedSpec): number => {
-  const nodes = seen.multicast?.nodes ?? null
-  if (nodes === null || seen.statefulSet?.multicast !== true) return Number.POSITIVE_INFINITY
-  return Math.max(seen.statefulSet.size, nodes - (spec.rollout.surge ? 1 : 0))
+export const maxSchedulableReplicas = (observed: DecisionInput, spec: ResolvedSpec): number => {
+  const nodes = observed.multicast?.nodes ?? null
+  if (nodes === null || observed.statefulSet?.multicast !== true) return Number.POSITIVE_INFINITY
+  return Math.max(observed.statefulSet.size, nodes - (spec.rollout.surge ? 1 : 0))
 }
 
 const condition = (status: ConditionState['status'], reason: string, message: string): ConditionState => ({
@@ -80,15 +84,15 @@ const condition = (status: ConditionState['status'], reason: string, message: st
  * to requests.
  */
 export const multicastReady = (v: View): ConditionState | null => {
-  const { multicast: environment, statefulSet } = v.seen
+  const { multicast: environment, statefulSet } = v.observed
   if (environment === null) return null
-  const refused = refusal(v.seen, environment)
+  const rejected = rejection(v.observed, environment)
   // Report a group conflict even if this cluster keeps its sidecars, as it does when an older cluster
   // switches to the same group.
-  if (refused !== null && (!v.decided.multicast || refused.reason === 'MulticastGroupInUse'))
-    return condition('False', refused.reason, refused.message)
+  if (rejected !== null && (!v.decisions.multicast || rejected.reason === 'MulticastGroupInUse'))
+    return condition('False', rejected.reason, rejected.message)
   if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replicas are running')
-  const has = new Map(environment.sidecars.map((s) => [s.ordinal, s.fault]))
+  const has = new Map(environment.sidecars.map((s) => [s.ordinal, s.error]))
   if (statefulSet?.multicast !== true || has.size < v.pods.size)
     return condition(
       'Unknown',

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import type { TrackerClusterStatus } from '../api/types.ts'
 import { durationMs } from '../api/units.ts'
-import { BEGIN_MS, linesOf, observedOf, planText } from './case-format.case.ts'
+import { linesOf, observedOf, planText, START_MS } from './case-format.case.ts'
 import { plan } from './plan.ts'
 
 const FOLDER = join(import.meta.dirname, 'testdata')
@@ -15,13 +15,13 @@ const FOLDER = join(import.meta.dirname, 'testdata')
 for (const file of readdirSync(FOLDER).filter((f) => f.endsWith('.txt')))
   test(file, async () => {
     let lines = new Map<string, string>()
-    let nowMs = BEGIN_MS
+    let nowMs = START_MS
     let status: TrackerClusterStatus | null = null
     await runCases(join(FOLDER, file), (c) => {
       const input = c.input === '' ? new Map<string, string>() : linesOf(c.input)
       if (c.command === 'plan') {
         lines = input
-        nowMs = BEGIN_MS
+        nowMs = START_MS
         status = null
       } else if (c.command === 'again') {
         lines = new Map([...lines, ...input])

@@ -1,6 +1,6 @@
 // The planner: a pure function from the observed state and the time to at most one step. It runs an ordered
-// list of checks, and the first that returns a verdict decides the step or the reason to wait. Every decision
-// is safe to repeat.
+// list of checks, and the first that returns a decision chooses the step or the reason to wait. Every
+// decision is safe to repeat.
 
 import { counted } from '@skep/wire/format.ts'
 import { deprecationWarnings } from '../api/aliases.ts'
@@ -16,9 +16,9 @@ import * as membership from './membership.ts'
 import { continueRecovery, startRecovery } from './recovery.ts'
 import { cannotStart, rollout, skew } from './rollout.ts'
 import { FAILOVER_POLL_MS, leftoverServices, serviceFailover } from './service-failover.ts'
-import { desiredPodCount, memberAt, podOf, type Verdict, type View, viewOf, wait } from './view.ts'
+import { type Decision, desiredPodCount, memberAt, podOf, type View, viewOf, wait } from './view.ts'
 
-export type Check = { readonly name: string; readonly find: (v: View) => Verdict | null }
+export type Check = { readonly name: string; readonly find: (v: View) => Decision | null }
 
 /**
  * The checks in priority order. Those after "leader" can assume that there is a leader with an authoritative
@@ -65,47 +65,47 @@ const MAX_BACKOFF_MS = 300_000
 const BACKOFF_RESET_MS = 600_000
 const AFTER_STEP_MS = 1000
 const WAITING_MS = 2000
-const SETTLED_MS = 10_000
+const IDLE_MS = 10_000
 
 /** Returns the plan for a cluster. `nowMs` is in milliseconds since the epoch. */
-export const plan = (seen: Observed, nowMs: number): Plan => {
-  const v = viewOf(seen, nowMs)
+export const plan = (observed: Observed, nowMs: number): Plan => {
+  const v = viewOf(observed, nowMs)
   const found = firstOf(v)
   const settled = found === null
-  const verdict = found ?? wait('Reconciled', 'the cluster matches its spec', SETTLED_MS)
-  const backoff = repetition(v, verdict)
+  const decision = found ?? wait('Reconciled', 'the cluster matches its spec', IDLE_MS)
+  const backoff = repetition(v, decision)
   const conditions = conditionsOf(
     v,
-    verdict,
+    decision,
     settled,
-    verdict.step.kind === 'none' ? 0 : (backoff.last?.count ?? 0),
+    decision.step.kind === 'none' ? 0 : (backoff.last?.count ?? 0),
   )
-  const status = statusOf(v, verdict, settled, conditions)
-  const watched = v.decided.targets.length > 0 ? FAILOVER_POLL_MS : Number.POSITIVE_INFINITY
+  const status = statusOf(v, decision, settled, conditions)
+  const watched = v.decisions.targets.length > 0 ? FAILOVER_POLL_MS : Number.POSITIVE_INFINITY
   const due = Math.min(watched, Math.max(100, v.scale.dueMs))
-  const defaultDelayMs = verdict.requeueMs ?? (verdict.step.kind === 'none' ? WAITING_MS : AFTER_STEP_MS)
+  const defaultDelayMs = decision.requeueMs ?? (decision.step.kind === 'none' ? WAITING_MS : AFTER_STEP_MS)
   return {
-    step: backoff.forMs > 0 ? { kind: 'none' } : verdict.step,
-    reason: verdict.reason,
-    message: verdict.message,
+    step: backoff.forMs > 0 ? { kind: 'none' } : decision.step,
+    reason: decision.reason,
+    message: decision.message,
     conditions,
-    events: eventsOf(v, verdict, backoff.forMs > 0 || (backoff.last?.count ?? 1) > 1, conditions),
+    events: eventsOf(v, decision, backoff.forMs > 0 || (backoff.last?.count ?? 1) > 1, conditions),
     requeueAfterMs: Math.min(backoff.forMs > 0 ? backoff.forMs : defaultDelayMs, due),
     status: backoff.last === null ? status : { ...status, lastStep: backoff.last },
   }
 }
 
-const firstOf = (v: View): Verdict | null => {
+const firstOf = (v: View): Decision | null => {
   for (const check of CHECKS) {
-    const verdict = check.find(v)
-    if (verdict !== null) return verdict
+    const decision = check.find(v)
+    if (decision !== null) return decision
   }
   return null
 }
 
 /** Waits for pods, members or a key rotation when there is no step to take. */
-const waitForProgress = (v: View): Verdict | null => {
-  if (v.seen.statefulSet?.revision === '')
+const waitForProgress = (v: View): Decision | null => {
+  if (v.observed.statefulSet?.revision === '')
     return wait('RollingOut', 'waiting for the StatefulSet controller to observe the new pod template', 500)
   for (let i = 0; i < desiredPodCount(v); i++) {
     const why = lifecycle.podStartProblem(v, i)
@@ -123,8 +123,12 @@ const waitForProgress = (v: View): Verdict | null => {
             'MemberPartitioned',
             `${member.name} is reachable from the operator, but not from the leader (${v.leader!.pod})`,
           )
-    const awaits = report?.birthAwaits || report?.notReady || ''
-    return wait('Starting', `${podOf(v, i)} is starting${awaits === '' ? '' : `: ${awaits}`}`, 500)
+    const pendingReason = report?.bootstrapPendingReason || report?.notReadyReason || ''
+    return wait(
+      'Starting',
+      `${podOf(v, i)} is starting${pendingReason === '' ? '' : `: ${pendingReason}`}`,
+      500,
+    )
   }
   const key = rotating(v)
   return key === null ? null : wait('RotatingKey', key)
@@ -133,21 +137,21 @@ const waitForProgress = (v: View): Verdict | null => {
 type Repetition = { readonly forMs: number; readonly last: LastStep | null }
 
 /** Applies exponential backoff if the same step is chosen again for the same observed state. */
-const repetition = (v: View, verdict: Verdict): Repetition => {
+const repetition = (v: View, decision: Decision): Repetition => {
   const before = v.status.lastStep ?? null
-  if (verdict.step.kind === 'none') return { forMs: 0, last: before }
-  const print = fingerprint(JSON.stringify([verdict.step, stableState(v)]))
-  const { reason, message } = verdict
+  if (decision.step.kind === 'none') return { forMs: 0, last: before }
+  const stepFingerprint = fingerprint(JSON.stringify([decision.step, stableState(v)]))
+  const { reason, message } = decision
   const fresh = {
-    kind: verdict.step.kind,
+    kind: decision.step.kind,
     reason,
     message,
-    fingerprint: print,
+    fingerprint: stepFingerprint,
     count: 1,
     at: rfc3339(v.nowMs),
   }
   const agoMs = v.nowMs - epochMs(before?.at)
-  if (before === null || before.fingerprint !== print || agoMs > BACKOFF_RESET_MS)
+  if (before === null || before.fingerprint !== stepFingerprint || agoMs > BACKOFF_RESET_MS)
     return { forMs: 0, last: fresh }
   const delay = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(before.count, 20))
   const dueMs = delay - agoMs
@@ -160,15 +164,15 @@ const repetition = (v: View, verdict: Verdict): Repetition => {
  * excluded.
  */
 const stableState = (v: View): unknown => [
-  v.seen.resource.metadata.generation,
-  v.seen.statefulSet,
-  v.seen.config,
-  v.seen.key,
-  v.seen.drift,
-  v.seen.jobs.map((j) => [j.name, j.state]),
-  v.seen.ownServices,
-  v.seen.pods.map((p) => [p.uid, p.ready, p.deleting, p.revision, p.waiting]),
-  v.seen.claims.map((c) => [c.uid, c.deleting]),
+  v.observed.resource.metadata.generation,
+  v.observed.statefulSet,
+  v.observed.config,
+  v.observed.key,
+  v.observed.drift,
+  v.observed.jobs.map((j) => [j.name, j.state]),
+  v.observed.replicaServices,
+  v.observed.pods.map((p) => [p.uid, p.ready, p.deleting, p.revision, p.waiting]),
+  v.observed.claims.map((c) => [c.uid, c.deleting]),
   v.leader?.id,
   v.members.map((m) => [m.id, m.voter, m.alive, m.caughtUp]),
 ]
@@ -177,26 +181,26 @@ const GOOD_WHEN_TRUE = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesRea
 
 const eventsOf = (
   v: View,
-  verdict: Verdict,
+  decision: Decision,
   again: boolean,
   conditions: readonly Condition[],
 ): PlanEvent[] => {
   const events: PlanEvent[] = []
-  if (verdict.step.kind !== 'none' && !again)
-    events.push({ type: 'Normal', reason: verdict.reason, message: verdict.message })
-  const { spec, metadata } = v.seen.resource
+  if (decision.step.kind !== 'none' && !again)
+    events.push({ type: 'Normal', reason: decision.reason, message: decision.message })
+  const { spec, metadata } = v.observed.resource
   // Warn once per spec change, and once after an upgrade from an operator that wrote no desiredReplicas.
   if (
     v.status.observedGeneration !== metadata.generation ||
-    v.seen.resource.status?.desiredReplicas === undefined
+    v.observed.resource.status?.desiredReplicas === undefined
   )
     for (const message of deprecationWarnings(spec))
       events.push({ type: 'Warning', reason: 'DeprecatedField', message })
-  if (v.scale.change !== '')
+  if (v.scale.changeReason !== '')
     events.push({
       type: 'Normal',
       reason: 'Scaling',
-      message: `scaling to ${counted(v.scale.replicas, 'replica')}: ${v.scale.change}`,
+      message: `scaling to ${counted(v.scale.replicas, 'replica')}: ${v.scale.changeReason}`,
     })
   for (const c of conditions) {
     const before = v.status.conditions?.find((b) => b.type === c.type)

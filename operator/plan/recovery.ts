@@ -8,15 +8,15 @@ import type { Recovery } from '../api/types.ts'
 import { majority } from '../api/units.ts'
 import { knownVoters, reachedVoters } from './membership.ts'
 import { cannotStart } from './rollout.ts'
-import { plural, podOf, readyPods, resize, type Verdict, type View, wait } from './view.ts'
+import { type Decision, plural, podOf, readyPods, resize, type View, wait } from './view.ts'
 
 /** How long the lost replicas must have been unreachable. */
-const SILENT_MS = 30_000
+const UNREACHABLE_MS = 30_000
 
 const recovering = (r: Recovery | undefined): r is Recovery =>
   r !== undefined && r.phase !== 'Done' && r.phase !== 'Refused'
 
-export const continueRecovery = (v: View): Verdict | null => {
+export const continueRecovery = (v: View): Decision | null => {
   const r = v.status.recovery
   return recovering(r) ? advance(v, r) : null
 }
@@ -25,13 +25,13 @@ export const continueRecovery = (v: View): Verdict | null => {
  * Starts a recovery if the annotation is set. This runs after the checks that start pods, because any pod may
  * hold the best log.
  */
-export const startRecovery = (v: View): Verdict | null => {
-  const annotation = v.seen.resource.metadata.annotations?.[ANNOTATIONS.recover]
+export const startRecovery = (v: View): Decision | null => {
+  const annotation = v.observed.resource.metadata.annotations?.[ANNOTATIONS.recover]
   if (annotation === undefined || v.clusterID === null) return null
   return begin(v, annotation)
 }
 
-const begin = (v: View, annotation: string): Verdict | null => {
+const begin = (v: View, annotation: string): Decision | null => {
   if (v.leader !== null)
     return {
       step: { kind: 'clear-recover', value: annotation },
@@ -41,7 +41,7 @@ const begin = (v: View, annotation: string): Verdict | null => {
   const known = knownVoters(v)
   if (known > 0 && reachedVoters(v) >= majority(known)) return null
   if (annotation !== `${v.clusterID} ${RECOVER_CONFIRMATION}`)
-    return refused(
+    return rejected(
       v,
       annotation,
       `the annotation ${ANNOTATIONS.recover} must be exactly "${v.clusterID} ${RECOVER_CONFIRMATION}"`,
@@ -52,21 +52,21 @@ const begin = (v: View, annotation: string): Verdict | null => {
       'ControlAPIUnreachable',
       'not recovering: a replica is ready, so the cluster still has quorum',
     )
-  const tooEarly = [...v.silentSince.values()].some((since) => v.nowMs - since < SILENT_MS)
+  const tooEarly = [...v.silentSince.values()].some((since) => v.nowMs - since < UNREACHABLE_MS)
   if (tooEarly)
     return wait(
       'Recovering',
-      `waiting until replicas have been unreachable for ${SILENT_MS / 1000} seconds before treating them as lost`,
+      `waiting until replicas have been unreachable for ${UNREACHABLE_MS / 1000} seconds before treating them as lost`,
       2000,
     )
   const survivor = survivorOf(v)
   if (survivor === null)
-    return refused(
+    return rejected(
       v,
       annotation,
       'no reachable replica has any data: start one that does, or delete this resource and its PersistentVolumeClaims and recreate it',
     )
-  const stale = v.seen.jobs.find((j) => j.purpose === 'recover')
+  const stale = v.observed.jobs.find((j) => j.purpose === 'recover')
   if (stale !== undefined)
     return {
       step: { kind: 'delete-job', job: stale.name },
@@ -78,7 +78,7 @@ const begin = (v: View, annotation: string): Verdict | null => {
       phase: 'Stopping',
       accepted: annotation,
       survivor,
-      size: v.seen.statefulSet?.size ?? survivor + 1,
+      size: v.observed.statefulSet?.size ?? survivor + 1,
       message: '',
     },
     `recovering from ${podOf(v, survivor)}, which has the most up-to-date log; stopping all replicas first`,
@@ -88,7 +88,7 @@ const begin = (v: View, annotation: string): Verdict | null => {
 /** Chooses the survivor: highest commit index, then highest term, then longest log. */
 const survivorOf = (v: View): number | null => {
   const candidates = [...v.reports].filter(
-    ([, r]) => r.clusterID === v.clusterID && r.removed === '' && r.birthAwaits === '',
+    ([, r]) => r.clusterID === v.clusterID && r.removed === '' && r.bootstrapPendingReason === '',
   )
   candidates.sort(
     ([i, a], [j, b]) =>
@@ -97,19 +97,19 @@ const survivorOf = (v: View): number | null => {
   return candidates[0]?.[0] ?? null
 }
 
-const refused = (v: View, accepted: string, message: string): Verdict => {
-  const size = v.seen.statefulSet?.size ?? 0
+const rejected = (v: View, accepted: string, message: string): Decision => {
+  const size = v.observed.statefulSet?.size ?? 0
   return { ...wait('RecoverRefused', message), recovery: { phase: 'Refused', accepted, size, message } }
 }
 
-const record = (r: Recovery, message: string): Verdict => ({
+const record = (r: Recovery, message: string): Decision => ({
   step: { kind: 'record-recovery', phase: r.phase },
   reason: 'Recovering',
   message,
   recovery: { ...r, message },
 })
 
-const advance = (v: View, r: Recovery): Verdict => {
+const advance = (v: View, r: Recovery): Decision => {
   const survivor = r.survivor ?? 0
   switch (r.phase) {
     case 'Stopping':
@@ -125,8 +125,8 @@ const advance = (v: View, r: Recovery): Verdict => {
   }
 }
 
-const stopping = (v: View, r: Recovery, survivor: number): Verdict => {
-  if ((v.seen.statefulSet?.replicas ?? 0) > 0)
+const stopping = (v: View, r: Recovery, survivor: number): Decision => {
+  if ((v.observed.statefulSet?.replicas ?? 0) > 0)
     return { step: resize(v, 0, 'recover'), reason: 'Recovering', message: 'stopping all replicas' }
   // Never force-delete the survivor's pod, because its process could keep writing. The user has accepted the
   // loss of the others.
@@ -147,8 +147,8 @@ const stopping = (v: View, r: Recovery, survivor: number): Verdict => {
   )
 }
 
-const rewriting = (v: View, r: Recovery, survivor: number): Verdict => {
-  const job = v.seen.jobs.find((j) => j.purpose === 'recover')
+const rewriting = (v: View, r: Recovery, survivor: number): Decision => {
+  const job = v.observed.jobs.find((j) => j.purpose === 'recover')
   if (job === undefined)
     return {
       step: { kind: 'run-job', purpose: 'recover', ordinal: survivor },
@@ -167,8 +167,8 @@ const rewriting = (v: View, r: Recovery, survivor: number): Verdict => {
   )
 }
 
-const wiping = (v: View, r: Recovery, survivor: number): Verdict => {
-  const job = v.seen.jobs.find((j) => j.purpose === 'recover')
+const wiping = (v: View, r: Recovery, survivor: number): Decision => {
+  const job = v.observed.jobs.find((j) => j.purpose === 'recover')
   if (job !== undefined)
     return {
       step: { kind: 'delete-job', job: job.name },
@@ -191,8 +191,8 @@ const wiping = (v: View, r: Recovery, survivor: number): Verdict => {
   )
 }
 
-const starting = (v: View, r: Recovery): Verdict => {
-  if ((v.seen.statefulSet?.replicas ?? 0) === 0)
+const starting = (v: View, r: Recovery): Decision => {
+  if ((v.observed.statefulSet?.replicas ?? 0) === 0)
     return {
       step: resize(v, r.size, 'recover'),
       reason: 'Recovering',
@@ -203,7 +203,7 @@ const starting = (v: View, r: Recovery): Verdict => {
     return (
       cannotStart(v) ?? wait('Recovering', 'waiting for the surviving replica to become the leader', 1000)
     )
-  const annotation = v.seen.resource.metadata.annotations?.[ANNOTATIONS.recover]
+  const annotation = v.observed.resource.metadata.annotations?.[ANNOTATIONS.recover]
   if (annotation !== undefined)
     return {
       step: { kind: 'clear-recover', value: annotation },

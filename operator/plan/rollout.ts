@@ -5,12 +5,12 @@
 import { ANNOTATIONS } from '../api/labels.ts'
 import type { ObservedPod } from '../api/observed.ts'
 import {
+  type Decision,
   desiredPodCount,
+  faultTolerance,
   memberAt,
   podOf,
-  spareVoters,
   transferTarget,
-  type Verdict,
   type View,
   voters,
   wait,
@@ -23,7 +23,7 @@ const NO_PROCESS = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
 const STUCK_AFTER_MS = 60_000
 
 const outdated = (v: View): ObservedPod[] => {
-  const revision = v.seen.statefulSet?.revision ?? ''
+  const revision = v.observed.statefulSet?.revision ?? ''
   return revision === '' ? [] : [...v.pods.values()].filter((p) => p.revision !== revision)
 }
 
@@ -31,7 +31,7 @@ const outdated = (v: View): ObservedPod[] => {
  * Recreates an outdated pod that cannot start, which would otherwise block the template that fixes it. This
  * needs no leader and keeps the volume.
  */
-export const cannotStart = (v: View): Verdict | null => {
+export const cannotStart = (v: View): Decision | null => {
   const pod = outdated(v).find(
     (p) => !p.deleting && !p.ready && NO_PROCESS.test(p.waiting) && !v.reports.has(p.ordinal),
   )
@@ -43,7 +43,7 @@ export const cannotStart = (v: View): Verdict | null => {
   }
 }
 
-export const rollout = (v: View): Verdict | null => {
+export const rollout = (v: View): Decision | null => {
   const old = outdated(v).filter((p) => p.ordinal < desiredPodCount(v))
   if (old.length === 0) return null
   const stuck = old.find(
@@ -78,7 +78,7 @@ const aged = (v: View, pod: ObservedPod): boolean =>
 
 const votes = (v: View, pod: ObservedPod): number => (memberAt(v, pod.ordinal)?.voter === true ? 1 : 0)
 
-const replace = (pod: ObservedPod, left: number, what: string): Verdict => ({
+const replace = (pod: ObservedPod, left: number, what: string): Decision => ({
   step: { kind: 'delete-pod', pod: pod.name, uid: pod.uid, force: false, why: 'rollout' },
   reason: 'RollingOut',
   message: `updating ${pod.name} (${what}), ${left - 1} remaining`,
@@ -86,7 +86,7 @@ const replace = (pod: ObservedPod, left: number, what: string): Verdict => ({
 
 /** Returns why no pod may be taken down now, or null if one may. */
 const rolloutBlocker = (v: View): string | null => {
-  const { statefulSet } = v.seen
+  const { statefulSet } = v.observed
   for (let i = 0; i < (statefulSet?.replicas ?? 0); i++) {
     const pod = v.pods.get(i)
     if (pod === undefined || pod.deleting) return `${podOf(v, i)} is starting`
@@ -103,7 +103,7 @@ const rolloutBlocker = (v: View): string | null => {
   const silent = all.find((m) => !m.alive)
   if (silent !== undefined) return `voter ${silent.name} is unreachable`
   // There must be a spare voter, except in a single-voter cluster, which can never have one.
-  return all.length > 1 && spareVoters(all) < 1 ? 'restarting a voter would lose quorum' : null
+  return all.length > 1 && faultTolerance(all) < 1 ? 'restarting a voter would lose quorum' : null
 }
 
 type Semver = readonly [major: number, minor: number]
@@ -116,9 +116,9 @@ const semver = (text: string): Semver | null => {
  * Allows upgrades and downgrades of one minor version at a time. Tags that are not versions are not checked.
  * This runs before the template is updated, because any recreated pod would use the new template.
  */
-export const skew = (v: View): Verdict | null => {
+export const skew = (v: View): Decision | null => {
   const to = semver(v.spec.image.tag)
-  const passed = v.seen.resource.metadata.annotations?.[ANNOTATIONS.allowSkew] === v.spec.image.tag
+  const passed = v.observed.resource.metadata.annotations?.[ANNOTATIONS.allowSkew] === v.spec.image.tag
   if (to === null || passed) return null
   for (const [ordinal, r] of v.reports) {
     const from = semver(r.version)

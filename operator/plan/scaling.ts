@@ -8,16 +8,16 @@ import type { TrackerClusterStatus } from '../api/types.ts'
 import { epochMs, rfc3339 } from '../api/units.ts'
 
 /** Scale down only if the remaining replicas would stay below this fraction of their target load. */
-const LOW_SHARE = 0.7
+const SCALE_DOWN_THRESHOLD = 0.7
 
 export type DesiredScale = {
   readonly replicas: number
   /** Autoscaling state for the status, or null if autoscaling is off. */
-  readonly window: NonNullable<TrackerClusterStatus['autoscaling']> | null
+  readonly autoscalingState: NonNullable<TrackerClusterStatus['autoscaling']> | null
   /** Why this reconcile changed the count, or '' if it did not. */
-  readonly change: string
+  readonly changeReason: string
   /** A warning that the swarm table is nearly full, which more replicas cannot fix. Empty otherwise. */
-  readonly memory: string
+  readonly memoryWarning: string
   /** Milliseconds until the next scaling decision is due, or Infinity if none is pending. */
   readonly dueMs: number
 }
@@ -31,13 +31,18 @@ export const desiredScale = (
   nowMs: number,
 ): DesiredScale => {
   const a = spec.autoscaling
-  const fixed = { window: null, change: '', memory: '', dueMs: Number.POSITIVE_INFINITY }
+  const fixed = {
+    autoscalingState: null,
+    changeReason: '',
+    memoryWarning: '',
+    dueMs: Number.POSITIVE_INFINITY,
+  }
   if (a === undefined) return { ...fixed, replicas: spec.replicas }
   const clamp = (n: number): number => Math.min(a.max, Math.max(a.min, n))
   // Start from the current size if the status was lost or autoscaling was just enabled.
   const before = clamp((status.autoscaling === undefined ? size : status.desiredReplicas) ?? spec.replicas)
-  const share = Math.max(0, ...reports.map((r) => r.tableShare))
-  const memory =
+  const share = Math.max(0, ...reports.map((r) => r.tableUsage))
+  const memoryWarning =
     share * 100 > a.memoryPercent
       ? `the swarm table is ${Math.round(share * 20) * 5}% full: every replica holds the whole table, so add memory instead of replicas`
       : ''
@@ -45,7 +50,8 @@ export const desiredScale = (
   // The load of unreachable replicas is unknown, so scale down only if all replicas have reported.
   const known = reports.length >= before
   const high = reports.length > 0 && load > before * a.announcesPerSecondPerReplica
-  const low = known && before > a.min && load < (before - 1) * a.announcesPerSecondPerReplica * LOW_SHARE
+  const low =
+    known && before > a.min && load < (before - 1) * a.announcesPerSecondPerReplica * SCALE_DOWN_THRESHOLD
   const { highSince, lowSince, lastChange } = status.autoscaling ?? {}
   const since = (is: boolean, at: string | undefined): string | null => (is ? (at ?? rfc3339(nowMs)) : null)
   const highFrom = since(high && before < a.max, highSince)
@@ -55,20 +61,25 @@ export const desiredScale = (
   const [up, down] = [due(highFrom, a.upAfterSeconds), due(lowFrom, a.downAfterSeconds)]
   const per = `${counted(a.announcesPerSecondPerReplica, 'announce')} per second per replica`
   if (up <= 0)
-    return changed(before + 1, memory, nowMs, `more than ${per} for ${counted(a.upAfterSeconds, 'second')}`)
+    return changed(
+      before + 1,
+      memoryWarning,
+      nowMs,
+      `more than ${per} for ${counted(a.upAfterSeconds, 'second')}`,
+    )
   if (down <= 0)
     return changed(
       before - 1,
-      memory,
+      memoryWarning,
       nowMs,
       `the load of the last ${a.downAfterSeconds} seconds fits on one replica fewer`,
     )
   return {
     replicas: before,
-    change: '',
-    memory,
+    changeReason: '',
+    memoryWarning,
     dueMs: Math.min(up, down),
-    window: {
+    autoscalingState: {
       ...(highFrom === null ? {} : { highSince: highFrom }),
       ...(lowFrom === null ? {} : { lowSince: lowFrom }),
       ...(lastChange === undefined ? {} : { lastChange }),
@@ -77,10 +88,10 @@ export const desiredScale = (
 }
 
 /** Returns a changed count and resets the window, so that the effect is observed before the next change. */
-const changed = (replicas: number, memory: string, nowMs: number, why: string): DesiredScale => ({
+const changed = (replicas: number, memoryWarning: string, nowMs: number, why: string): DesiredScale => ({
   replicas,
-  memory,
+  memoryWarning,
   dueMs: Number.POSITIVE_INFINITY,
-  window: { lastChange: rfc3339(nowMs) },
-  change: why,
+  autoscalingState: { lastChange: rfc3339(nowMs) },
+  changeReason: why,
 })

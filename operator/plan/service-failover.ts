@@ -6,16 +6,16 @@
 // reach it. Failback is delayed to prevent flapping.
 
 import { perReplicaServiceCount } from './decisions.ts'
-import { memberAt, names, podOf, type Verdict, type View } from './view.ts'
+import { type Decision, memberAt, names, podOf, type View } from './view.ts'
 
 /** Polling interval for replica status when per-replica Services are enabled. */
 export const FAILOVER_POLL_MS = 2000
 /** How long a recovered replica must be ready before its Services fail back. */
 const FAILBACK_DELAY_MS = 5000
 
-export const serviceFailover = (v: View): Verdict | null => {
+export const serviceFailover = (v: View): Decision | null => {
   const desired = targetsNow(v)
-  const changed = v.seen.ownServices.filter(
+  const changed = v.observed.replicaServices.filter(
     (s) => s.ordinal < desired.length && s.target !== desired[s.ordinal],
   )
   if (changed.length === 0) return null
@@ -26,7 +26,7 @@ export const serviceFailover = (v: View): Verdict | null => {
     step: {
       kind: 'apply',
       objects: changed.map(({ name }) => ({ kind: 'Service', name })),
-      decided: { ...v.decided, targets: desired },
+      decisions: { ...v.decisions, targets: desired },
     },
     reason: failedOver.length > 0 ? 'ServiceFailover' : 'ServiceFailback',
     message: [
@@ -43,7 +43,7 @@ export const serviceFailover = (v: View): Verdict | null => {
 }
 
 const targetsNow = (v: View): number[] => {
-  const { targets } = v.decided
+  const { targets } = v.decisions
   const healthy = [...v.pods.keys()].filter((i) => isServing(v, i)).sort((a, b) => a - b)
   return targets.map((now, i) => {
     // Keep the current failover target until the Service's own replica is stable, unless that target fails
@@ -66,7 +66,7 @@ const isServing = (v: View, ordinal: number): boolean => {
   const pod = v.pods.get(ordinal)
   if (pod === undefined || !pod.ready || pod.deleting) return false
   if (v.reports.get(ordinal)?.draining === true) return false
-  const observed = v.seen.members.find((m) => m.ordinal === ordinal)
+  const observed = v.observed.members.find((m) => m.ordinal === ordinal)
   return (
     observed === undefined ||
     observed.error === '' ||
@@ -79,9 +79,9 @@ const isServing = (v: View, ordinal: number): boolean => {
  * Deletes per-replica Services that are no longer desired, after a scale-down or when the feature is
  * disabled.
  */
-export const leftoverServices = (v: View): Verdict | null => {
-  const last = perReplicaServiceCount(v.seen.resource.spec)
-  const left = v.seen.ownServices.find((s) => s.ordinal >= last)
+export const leftoverServices = (v: View): Decision | null => {
+  const last = perReplicaServiceCount(v.observed.resource.spec)
+  const left = v.observed.replicaServices.find((s) => s.ordinal >= last)
   if (left === undefined) return null
   return {
     step: { kind: 'delete-service', service: left.name, uid: left.uid },

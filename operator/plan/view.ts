@@ -25,7 +25,7 @@ const LEADER_FRESH_MS = 3000
 const HEARTBEAT_SLACK_MS = 2000
 
 /** Result of a check: a step to take or, with the step `none`, a reason to wait. */
-export type Verdict = {
+export type Decision = {
   readonly step: Step
   readonly reason: string
   readonly message: string
@@ -40,7 +40,7 @@ export type Member = RaftMember & {
   readonly ordinal: number | null
   readonly alive: boolean
   readonly caughtUp: boolean
-  readonly leads: boolean
+  readonly isLeader: boolean
 }
 
 export type Leader = {
@@ -52,13 +52,13 @@ export type Leader = {
 }
 
 export type View = {
-  readonly seen: Observed
+  readonly observed: Observed
   readonly nowMs: number
   readonly name: string
   readonly namespace: string
   readonly spec: ResolvedSpec
   readonly status: TrackerClusterStatus
-  readonly decided: Decisions
+  readonly decisions: Decisions
   readonly clusterID: string | null
   readonly scale: DesiredScale
   /** Desired number of voters. */
@@ -78,46 +78,49 @@ export type View = {
   readonly silentSince: ReadonlyMap<number, number>
 }
 
-export const viewOf = (seen: Observed, nowMs: number): View => {
-  const { metadata } = seen.resource
-  const status = upgradeStatus(seen.resource.status ?? {})
-  const spec = withDefaults(seen.resource.spec, seen.version)
-  const pods = new Map(seen.pods.map((p) => [p.ordinal, p]))
-  const reports = freshReports(seen, pods)
-  const clusterID = recordedId(seen)
-  const leader = leaderOf(seen, reports, clusterID)
+export const viewOf = (observed: Observed, nowMs: number): View => {
+  const { metadata } = observed.resource
+  const status = upgradeStatus(observed.resource.status ?? {})
+  const spec = withDefaults(observed.resource.spec, observed.version)
+  const pods = new Map(observed.pods.map((p) => [p.ordinal, p]))
+  const reports = freshReports(observed, pods)
+  const clusterID = recordedId(observed)
+  const leader = leaderOf(observed, reports, clusterID)
   const members = leader === null ? [] : membersOf(metadata.name, spec, leader)
   const desired = capped(
-    desiredScale(spec, status, [...reports.values()], seen.statefulSet?.size ?? null, nowMs),
-    maxSchedulableReplicas(seen, spec),
+    desiredScale(spec, status, [...reports.values()], observed.statefulSet?.size ?? null, nowMs),
+    maxSchedulableReplicas(observed, spec),
   )
   return {
-    seen,
+    observed,
     nowMs,
     name: metadata.name,
     namespace: metadata.namespace,
     spec,
     status,
-    decided: decide(seen),
+    decisions: decide(observed),
     clusterID,
     scale: desired,
     desiredVoters: oddUpTo(Math.min(desired.replicas, spec.maxVoters)),
     reports,
     pods,
-    claims: new Map(seen.claims.map((c) => [c.ordinal, c])),
+    claims: new Map(observed.claims.map((c) => [c.ordinal, c])),
     leader,
     members,
-    silentSince: silences(seen, reports, members, nowMs),
+    silentSince: unreachableSince(observed, reports, members, nowMs),
   }
 }
 
 /** Limits the desired count to the number of replicas that can be scheduled. */
 const capped = (w: DesiredScale, limit: number): DesiredScale =>
-  w.replicas <= limit ? w : { ...w, replicas: limit, change: '' }
+  w.replicas <= limit ? w : { ...w, replicas: limit, changeReason: '' }
 
-const freshReports = (seen: Observed, pods: ReadonlyMap<number, ObservedPod>): Map<number, MemberReport> => {
+const freshReports = (
+  observed: Observed,
+  pods: ReadonlyMap<number, ObservedPod>,
+): Map<number, MemberReport> => {
   const reports = new Map<number, MemberReport>()
-  for (const m of seen.members)
+  for (const m of observed.members)
     if (m.report !== null && m.ageMs <= FRESH_MS && pods.get(m.ordinal)?.uid === m.podUid)
       reports.set(m.ordinal, m.report)
   return reports
@@ -128,7 +131,7 @@ const freshReports = (seen: Observed, pods: ReadonlyMap<number, ObservedPod>): M
  * term is stale.
  */
 const leaderOf = (
-  seen: Observed,
+  observed: Observed,
   reports: ReadonlyMap<number, MemberReport>,
   clusterID: string | null,
 ): Leader | null => {
@@ -136,37 +139,43 @@ const leaderOf = (
     ([, r]) => r.clusterID !== '' && (clusterID ?? r.clusterID) === r.clusterID,
   )
   const term = Math.max(0, ...ours.filter(([, r]) => r.removed === '').map(([, r]) => r.term))
-  const found = ours.find(([i, r]) => r.leads && r.term === term && ageOf(seen, i) <= LEADER_FRESH_MS)
+  const found = ours.find(([i, r]) => r.isLeader && r.term === term && ageOf(observed, i) <= LEADER_FRESH_MS)
   if (found === undefined) return null
   const [ordinal, report] = found
-  return { pod: podName(seen.resource.metadata.name, ordinal), ordinal, id: report.memberID, term, report }
+  return {
+    pod: podName(observed.resource.metadata.name, ordinal),
+    ordinal,
+    id: report.memberID,
+    term,
+    report,
+  }
 }
 
-const ageOf = (seen: Observed, ordinal: number): number =>
-  seen.members.find((m) => m.ordinal === ordinal)?.ageMs ?? Number.POSITIVE_INFINITY
+const ageOf = (observed: Observed, ordinal: number): number =>
+  observed.members.find((m) => m.ordinal === ordinal)?.ageMs ?? Number.POSITIVE_INFINITY
 
 const membersOf = (cluster: string, spec: ResolvedSpec, { id, report }: Leader): Member[] => {
   const deadAfterMs = (durationMs(spec.keepalive) ?? 1000) * spec.missed + HEARTBEAT_SLACK_MS
   return report.members.map((m) => {
-    const leads = m.id === id
-    const alive = leads || (m.heardMsAgo !== null && m.heardMsAgo <= deadAfterMs)
-    const caughtUp = leads || (alive && m.lag !== null && m.lag <= CAUGHT_UP_ENTRIES)
-    return { ...m, ordinal: ordinalOf(cluster, m.name), alive, caughtUp, leads }
+    const isLeader = m.id === id
+    const alive = isLeader || (m.lastContactMsAgo !== null && m.lastContactMsAgo <= deadAfterMs)
+    const caughtUp = isLeader || (alive && m.lag !== null && m.lag <= CAUGHT_UP_ENTRIES)
+    return { ...m, ordinal: ordinalOf(cluster, m.name), alive, caughtUp, isLeader }
   })
 }
 
-const silences = (
-  seen: Observed,
+const unreachableSince = (
+  observed: Observed,
   reports: ReadonlyMap<number, MemberReport>,
   members: readonly Member[],
   nowMs: number,
 ): Map<number, number> => {
   const silent = new Map<number, number>()
-  const cluster = seen.resource.metadata.name
-  const size = seen.statefulSet?.replicas ?? 0
+  const cluster = observed.resource.metadata.name
+  const size = observed.statefulSet?.replicas ?? 0
   for (let i = 0; i < size; i++) {
     if (reports.has(i) || members.some((m) => m.ordinal === i && m.alive)) continue
-    const before = seen.resource.status?.members?.find((m) => m.name === podName(cluster, i))?.silentSince
+    const before = observed.resource.status?.members?.find((m) => m.name === podName(cluster, i))?.silentSince
     const since = epochMs(before)
     // Round to whole seconds, as stored in the status, so that the next reconcile reads back the same time.
     silent.set(i, Number.isNaN(since) ? Math.floor(nowMs / 1000) * 1000 : since)
@@ -182,10 +191,10 @@ export const memberAt = (v: View, ordinal: number): Member | null => {
   return named.find((m) => m.alive) ?? named[0] ?? null
 }
 
-export const readyPods = (v: View): number => v.seen.pods.filter((p) => p.ready && !p.deleting).length
+export const readyPods = (v: View): number => v.observed.pods.filter((p) => p.ready && !p.deleting).length
 
 /** Returns how many more of these voters can fail. A negative value means that there is no quorum. */
-export const spareVoters = (vs: readonly Member[]): number =>
+export const faultTolerance = (vs: readonly Member[]): number =>
   vs.filter((m) => m.alive).length - majority(vs.length)
 
 /** Returns the desired number of pods, including the surge replica. */
@@ -194,7 +203,7 @@ export const desiredPodCount = (v: View): number => v.scale.replicas + (surging(
 /** True if a surge replica is needed because some pods still have an outdated template. */
 export const surging = (v: View): boolean => {
   if (!v.spec.rollout.surge) return false
-  const { statefulSet } = v.seen
+  const { statefulSet } = v.observed
   if (statefulSet === null) return false
   if (statefulSet.revision === '') return v.status.surge === true
   return [...v.pods.values()].some((p) => p.ordinal < v.scale.replicas && p.revision !== statefulSet.revision)
@@ -206,7 +215,8 @@ export const surging = (v: View): boolean => {
  */
 export const transferTarget = (v: View, fits: (m: Member, ordinal: number) => boolean): Member | null => {
   const candidates = voters(v).filter(
-    (m) => !m.leads && m.caughtUp && !m.diskFails && !m.draining && m.ordinal !== null && fits(m, m.ordinal),
+    (m) =>
+      !m.isLeader && m.caughtUp && !m.diskFailing && !m.draining && m.ordinal !== null && fits(m, m.ordinal),
   )
   return candidates.sort((a, b) => a.ordinal! - b.ordinal!)[0] ?? null
 }
@@ -214,7 +224,7 @@ export const transferTarget = (v: View, fits: (m: Member, ordinal: number) => bo
 export const podOf = (v: View, ordinal: number): string => podName(v.name, ordinal)
 export const claimOf = (v: View, ordinal: number): string => claimName(v.name, ordinal)
 
-export const wait = (reason: string, message: string, requeueMs?: number): Verdict => ({
+export const wait = (reason: string, message: string, requeueMs?: number): Decision => ({
   step: { kind: 'none' },
   reason,
   message,
@@ -228,14 +238,14 @@ export const resize = (
   why: Extract<Step, { kind: 'set-size' }>['why'],
 ): Extract<Step, { kind: 'set-size' }> => ({
   kind: 'set-size',
-  from: v.seen.statefulSet?.replicas ?? 0,
+  from: v.observed.statefulSet?.replicas ?? 0,
   to,
   why,
   // A hibernated or stopped cluster keeps its recorded size.
-  decided: {
-    ...v.decided,
+  decisions: {
+    ...v.decisions,
     replicas: to,
-    size: ['grow', 'shrink', 'surge'].includes(why) ? to : v.decided.size,
+    size: ['grow', 'shrink', 'surge'].includes(why) ? to : v.decisions.size,
   },
 })
 

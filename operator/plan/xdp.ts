@@ -21,17 +21,17 @@ export const decideXdp = ({ resource, version }: Pick<Observed, 'resource' | 've
 /** Returns the XdpReady condition, or null if AF_XDP is neither requested nor active. */
 export const xdpReady = (v: View): ConditionState | null => {
   const reports = [...v.reports.values()]
-  const active = reports.filter(({ xdpFault }) => xdpFault === '').length
+  const active = reports.filter(({ xdpError }) => xdpError === '').length
   const message = `active on ${active} of ${v.pods.size} replicas: ${BYPASS}`
-  if (!v.decided.xdp) {
+  if (!v.decisions.xdp) {
     if (active > 0) return { status: 'Unknown', reason: 'TurningOff', message }
     if (v.spec.xdp.interface === undefined) return null
     const lacking = `image tag ${v.spec.image.tag} does not support AF_XDP, which requires version ${FIRST_VERSION_WITH.xdp.join('.')} or later`
     return { status: 'False', reason: 'UnsupportedVersion', message: lacking }
   }
-  const failed = reports.find(({ xdpFault }) => (xdpFault ?? '') !== '')
+  const failed = reports.find(({ xdpError }) => (xdpError ?? '') !== '')
   if (failed !== undefined) {
-    const why = `${failed.name} fell back to regular sockets (${failed.xdpFault})`
+    const why = `${failed.name} fell back to regular sockets (${failed.xdpError})`
     return { status: 'False', reason: 'SocketFallback', message: `${why}; ${message}` }
   }
   return active > 0 && active === v.pods.size

@@ -7,11 +7,15 @@ import type { KubeObject } from '../api/clients.ts'
 import { withDefaults } from '../api/defaults.ts'
 import type { TrackerCluster } from '../api/types.ts'
 
+/**
+ * The result of one check. Replicas print this format with `skep ctl doctor --json`, so its keys are fixed.
+ */
 export type Finding = {
   /** Pod name. Absent if the finding applies to the whole cluster. */
   readonly where?: string
   readonly verdict: 'good' | 'fair' | 'bad'
   readonly what: string
+  /** How to fix the problem, or an empty string. */
   readonly mend: string
 }
 
@@ -83,7 +87,7 @@ type ServiceSpec = {
   readonly externalTrafficPolicy?: string
   readonly ports?: readonly { readonly nodePort?: number; readonly protocol?: string }[]
 }
-type Balanced = { readonly loadBalancer?: { readonly ingress?: readonly unknown[] } }
+type LoadBalancerStatus = { readonly loadBalancer?: { readonly ingress?: readonly unknown[] } }
 
 function services({ cluster, services }: ClusterObjects): Finding[] {
   return (services ?? []).flatMap((object) => {
@@ -91,7 +95,7 @@ function services({ cluster, services }: ClusterObjects): Finding[] {
     if (part !== 'udp' && part !== 'http') return []
     const { name } = object.metadata
     const { type, externalTrafficPolicy: policy } = (object.spec ?? {}) as ServiceSpec
-    const waiting = ((object.status ?? {}) as Balanced).loadBalancer?.ingress === undefined
+    const waiting = ((object.status ?? {}) as LoadBalancerStatus).loadBalancer?.ingress === undefined
     const found: Finding[] = []
     if (type === 'LoadBalancer' && waiting)
       found.push(

@@ -10,9 +10,9 @@ import type { Finding } from './doctor.ts'
 
 export type EventEntry = {
   readonly at: string
-  readonly who: string
+  readonly source: string
   readonly what: string
-  readonly words: string
+  readonly message: string
 }
 
 const MARKS = { good: 'ok  ', fair: 'fair', bad: 'BAD ' } as const
@@ -69,7 +69,7 @@ type Ports = {
   readonly type?: string
   readonly ports?: readonly { port: number; nodePort?: number; protocol?: string }[]
 }
-type Balanced = {
+type LoadBalancerStatus = {
   readonly loadBalancer?: { readonly ingress?: readonly { ip?: string; hostname?: string }[] }
 }
 
@@ -109,7 +109,8 @@ function serviceRow({ metadata, spec, status }: KubeObject): string[][] {
   const scheme = metadata.labels?.[SCHEME_LABEL] ?? part
   const { type, ports } = (spec ?? {}) as Ports
   const [port] = ports ?? []
-  const at = ((status ?? {}) as Balanced).loadBalancer?.ingress?.map((i) => i.hostname ?? i.ip ?? '?') ?? []
+  const at =
+    ((status ?? {}) as LoadBalancerStatus).loadBalancer?.ingress?.map((i) => i.hostname ?? i.ip ?? '?') ?? []
   const where =
     type === 'LoadBalancer' && at.length > 0
       ? at.map((a) => `${scheme}://${a}:${port?.port}/announce`)
@@ -127,7 +128,7 @@ function serviceRow({ metadata, spec, status }: KubeObject): string[][] {
 export const eventLines = (entries: readonly EventEntry[]): string =>
   entries.length === 0
     ? 'no events\n'
-    : `${table(entries.map(({ at, who, what, words }) => [at.slice(0, 19), who, what, words])).join('\n')}\n`
+    : `${table(entries.map(({ at, source, what, message: text }) => [at.slice(0, 19), source, what, text])).join('\n')}\n`
 
 export function findingLines(findings: readonly Finding[]): string {
   const lines = findings.flatMap(({ where, verdict, what, mend }) => [

@@ -34,7 +34,7 @@ const condition = (type: string, status: 'True' | 'False') => ({
   type,
   status,
   reason: 'Because',
-  message: `A sentence about ${type}.`,
+  message: `A message about ${type}.`,
   lastTransitionTime: SINCE,
   observedGeneration: 2,
 })
@@ -112,9 +112,9 @@ async function runPlugin(args: readonly string[], { seen = HEALTHY, inPods = () 
     ] as unknown as KubeObject[],
   }
   const code = await plugin(args, {
-    async kubectl(words) {
-      asked.push(words.join(' '))
-      const rest = words.slice(words.findIndex((w) => w === 'get' || w === 'exec'))
+    async kubectl(args) {
+      asked.push(args.join(' '))
+      const rest = args.slice(args.findIndex((w) => w === 'get' || w === 'exec'))
       if (rest[0] === 'exec') return inPods(rest[3]!, rest.slice(rest.indexOf('ctl') + 1))
       if (rest[1] === 'trackerclusters.skep.dev')
         return JSON.stringify(rest[2] === '-o' ? { items: [seen.cluster] } : seen.cluster)
@@ -132,13 +132,13 @@ async function runPlugin(args: readonly string[], { seen = HEALTHY, inPods = () 
 test('status prints the leader, conditions with reasons, members and announce URLs', async () => {
   const { code, out } = await runPlugin(['status'])
   assert.equal(code, 0)
-  for (const words of [
+  for (const text of [
     /2 of 2 replicas ready, 1 voter, leader hive-1 \(term 7\)/,
-    /Ready +True +Because: A sentence about Ready. \(60 s ago\)/,
+    /Ready +True +Because: A message about Ready. \(60 s ago\)/,
     /hive-0 +Learner +ready/,
     /udp:\/\/NODE:30069\/announce/,
   ])
-    assert.match(out, words)
+    assert.match(out, text)
   const unhealthy = { ...HEALTHY, cluster: cluster({ conditions: [condition('Ready', 'False')] }) }
   assert.equal((await runPlugin(['status', 'hive'], { seen: unhealthy })).code, 1)
 })
@@ -254,11 +254,11 @@ const PROBLEMS: readonly (readonly [string, Partial<ClusterObjects>, RegExp])[] 
   ['no budget', { budgets: [] }, /no PodDisruptionBudget/],
   ['no rights', { pods: null }, /skipped pods: you lack permission/],
 ]
-for (const [name, change, words] of PROBLEMS)
+for (const [name, change, text] of PROBLEMS)
   test(`doctor detects a problem: ${name}`, () => {
     const found = examine({ ...HEALTHY, ...change }, NOW).filter((f) => f.verdict !== 'good')
     assert.ok(
-      found.some((f) => words.test(f.what)),
+      found.some((f) => text.test(f.what)),
       JSON.stringify(found),
     )
   })

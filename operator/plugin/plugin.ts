@@ -49,7 +49,7 @@ export type PluginDependencies = {
   readonly nowMs: () => number
 }
 
-type Call = PluginDependencies & { readonly json: boolean; readonly words: readonly string[] }
+type Call = PluginDependencies & { readonly json: boolean; readonly args: readonly string[] }
 
 const COMMANDS: Readonly<Record<string, (call: Call) => Promise<number>>> = {
   status,
@@ -64,14 +64,14 @@ export async function plugin(args: readonly string[], dependencies: PluginDepend
   if (values === null) {
     return usageError(dependencies, usageText(new Error(positionals[0])))
   }
-  const [name, ...words] = positionals
+  const [name, ...operands] = positionals
   if (values.help === true || name === undefined) {
     dependencies.out(HELP)
     return OK
   }
   const command = COMMANDS[name]
   const maxArgs = name === 'transfer' ? 2 : 1
-  if (command === undefined || words.length > maxArgs) {
+  if (command === undefined || operands.length > maxArgs) {
     const known = Object.keys(COMMANDS).join(', ')
     return usageError(
       dependencies,
@@ -83,7 +83,7 @@ export async function plugin(args: readonly string[], dependencies: PluginDepend
   )
   const kubectl = (more: readonly string[]): Promise<string> => dependencies.kubectl([...passed, ...more])
   try {
-    return await command({ ...dependencies, kubectl, json: values.json === true, words })
+    return await command({ ...dependencies, kubectl, json: values.json === true, args: operands })
   } catch (error) {
     complain((error as Error).message.trim(), dependencies.err, PROGRAM_NAME)
     return FAILURE
@@ -161,9 +161,9 @@ async function kubeEvents(call: Call, { metadata }: TrackerCluster): Promise<Eve
         e.deprecatedLastTimestamp ??
         e.eventTime ??
         e.metadata.creationTimestamp,
-      who: `${e.regarding?.kind ?? ''}/${e.regarding?.name ?? ''}`,
+      source: `${e.regarding?.kind ?? ''}/${e.regarding?.name ?? ''}`,
       what: e.reason,
-      words: `${e.note ?? ''}${e.series === undefined ? '' : ` (${e.series.count} times)`}`,
+      message: `${e.note ?? ''}${e.series === undefined ? '' : ` (${e.series.count} times)`}`,
     }))
 }
 
@@ -173,14 +173,14 @@ async function raftEvents(call: Call, cluster: TrackerCluster): Promise<EventEnt
     .filter((l) => l !== '')
   return lines.map((line) => {
     const { at, kind, memberName, detail } = JSON.parse(line) as Record<string, string>
-    return { at: at ?? '', who: memberName ?? '', what: kind ?? '', words: detail ?? '' }
+    return { at: at ?? '', source: memberName ?? '', what: kind ?? '', message: detail ?? '' }
   })
 }
 
 async function transfer(call: Call): Promise<number> {
-  if (call.words.length === 0) return usageError(call, 'transfer requires a cluster name')
+  if (call.args.length === 0) return usageError(call, 'transfer requires a cluster name')
   const cluster = await resolveCluster(call)
-  const to = call.words[1] === undefined ? [] : [call.words[1]]
+  const to = call.args[1] === undefined ? [] : [call.args[1]]
   call.out(await inPod(call, leaderOf(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]))
   return OK
 }
@@ -241,8 +241,8 @@ async function fetchObjects(call: Call, cluster: TrackerCluster): Promise<Cluste
 }
 
 /** Returns the named cluster, or the only one in the namespace. */
-async function resolveCluster({ kubectl, words }: Call): Promise<TrackerCluster> {
-  const name = words[0]
+async function resolveCluster({ kubectl, args }: Call): Promise<TrackerCluster> {
+  const name = args[0]
   if (name !== undefined)
     return JSON.parse(
       await kubectl(['get', 'trackerclusters.skep.dev', name, '-o', 'json']),
@@ -286,7 +286,7 @@ const inPod = async (
   { kubectl }: Call,
   { pod, namespace }: { pod: string; namespace: string },
   args: readonly string[],
-  evenIfBad = false,
+  ignoreExitCode = false,
 ): Promise<string> => {
   const own = ['--data-dir', DATA_FOLDER, '--network-key-file', `${KEY_FOLDER}/network.key`]
   const exec = ['exec', '-n', namespace, pod, '-c', 'tracker', '--', ...PROGRAM, 'ctl', ...args, ...own]
@@ -294,7 +294,7 @@ const inPod = async (
     return await kubectl(exec)
   } catch (error) {
     const { stdout } = error as { stdout?: string }
-    if (evenIfBad && stdout?.startsWith('[')) return stdout
+    if (ignoreExitCode && stdout?.startsWith('[')) return stdout
     throw error
   }
 }

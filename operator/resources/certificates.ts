@@ -32,7 +32,7 @@ export type StoredCertificate = {
  * Issues a certificate. Reuses the CA in `kept` so that clients keep trusting it, or creates a CA if `kept`
  * is null.
  */
-export type MakeCertificate = (
+export type IssueCertificate = (
   purpose: CertificatePurpose,
   names: readonly string[],
   kept: StoredCertificate | null,
@@ -48,13 +48,17 @@ const PURPOSES = ['tls', 'replica-tls'] as const
 export const requiredCertificates = (
   cluster: string,
   s: ResolvedSpec,
-): readonly { readonly purpose: CertificatePurpose; readonly secretName: string; readonly made: boolean }[] =>
+): readonly {
+  readonly purpose: CertificatePurpose
+  readonly secretName: string
+  readonly generated: boolean
+}[] =>
   PURPOSES.filter((purpose) => (purpose === 'tls' ? s.tls : s.replicaTls).mode !== 'off').map((purpose) => {
     const { secretName } = purpose === 'tls' ? s.tls : s.replicaTls
     return {
       purpose,
       secretName: secretName ?? certificateName(cluster, purpose),
-      made: secretName === undefined,
+      generated: secretName === undefined,
     }
   })
 
@@ -80,17 +84,17 @@ export const certificateSecrets = (
   s: ResolvedSpec,
   kept: ReadonlyMap<string, StoredCertificate>,
   nowMs: number,
-  make: MakeCertificate,
+  generate: IssueCertificate,
 ): KubeObject[] =>
   requiredCertificates(resource.metadata.name, s)
-    .filter((c) => c.made)
+    .filter((c) => c.generated)
     .map(({ purpose, secretName }) => {
       const names = namesOf(purpose, resource, s)
       const namesHash = fingerprint(names.join())
       const existing = kept.get(secretName) ?? null
       if (existing !== null && isCurrent(existing.object, namesHash, nowMs))
         return secretOf(resource, secretName, existing.object.metadata.annotations!, existing.object.data!)
-      const { ca, caKey, cert, key, renewMs } = make(purpose, names, existing)
+      const { ca, caKey, cert, key, renewMs } = generate(purpose, names, existing)
       return secretOf(
         resource,
         secretName,

@@ -31,14 +31,14 @@ export const ports = (s: ResolvedSpec): { udp: number; http: number } =>
     ? { udp: s.services.udp.port ?? UDP_PORT, http: s.services.http.port ?? HTTP_PORT }
     : { udp: UDP_PORT, http: HTTP_PORT }
 
-export const configMap = (resource: TrackerCluster, s: ResolvedSpec, decided: Decisions): KubeObject => {
+export const configMap = (resource: TrackerCluster, s: ResolvedSpec, decisions: Decisions): KubeObject => {
   const { name, namespace } = resource.metadata
-  const data: Record<string, string> = { [BOOTSTRAP_ENTRY]: decided.bootstrap }
-  if (decided.clusterID !== null) data[CLUSTER_ENTRY] = decided.clusterID
-  for (let i = 0; i < Math.max(1, decided.size); i++)
+  const data: Record<string, string> = { [BOOTSTRAP_ENTRY]: decisions.bootstrap }
+  if (decisions.clusterID !== null) data[CLUSTER_ENTRY] = decisions.clusterID
+  for (let i = 0; i < Math.max(1, decisions.size); i++)
     data[`${podName(name, i)}.json`] = text({
       ...startOptions(s),
-      ...memberOptions(name, namespace, i, decided),
+      ...memberOptions(name, namespace, i, decisions),
     })
   return {
     apiVersion: 'v1',
@@ -125,12 +125,17 @@ const startOptions = (s: ResolvedSpec): Record<string, unknown> => ({
     : { 'trusted-proxies': s.services.http.trustedProxies }),
 })
 
-const memberOptions = (cluster: string, namespace: string, ordinal: number, decided: Decisions): object => ({
+const memberOptions = (
+  cluster: string,
+  namespace: string,
+  ordinal: number,
+  decisions: Decisions,
+): object => ({
   name: podName(cluster, ordinal),
   'replica-address': replicaAddress(cluster, namespace, ordinal),
-  ...(decided.bootstrap === 'create' && ordinal === 0
+  ...(decisions.bootstrap === 'create' && ordinal === 0
     ? { 'initial-members': [`${podName(cluster, 0)}=${replicaAddress(cluster, namespace, 0)}`] }
-    : { join: others(cluster, namespace, ordinal, decided) }),
+    : { join: others(cluster, namespace, ordinal, decisions) }),
 })
 
 /**

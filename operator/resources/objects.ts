@@ -8,7 +8,7 @@ import { HASH_ANNOTATION } from '../api/labels.ts'
 import type { Decisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { fingerprint } from '../api/units.ts'
-import { certificateSecrets, type MakeCertificate, type StoredCertificate } from './certificates.ts'
+import { certificateSecrets, type IssueCertificate, type StoredCertificate } from './certificates.ts'
 import { configMap } from './config.ts'
 import { disruptionBudget } from './disruption-budget.ts'
 import { type Keys, keySecret } from './secret.ts'
@@ -29,7 +29,7 @@ export type ExistingState = {
 export type Generators = {
   /** Generates a network key. */
   key(): string
-  readonly certificate: MakeCertificate
+  readonly certificate: IssueCertificate
   /** Milliseconds since the epoch. */
   nowMs(): number
 }
@@ -37,24 +37,24 @@ export type Generators = {
 export const desiredObjects = (
   resource: TrackerCluster,
   requested: ResolvedSpec,
-  decided: Decisions,
+  decisions: Decisions,
   existing: ExistingState,
-  make: Generators,
+  generate: Generators,
 ): readonly KubeObject[] => {
-  const s = effectiveSpec(requested, decided)
-  const keys = (): Keys => existing.keys ?? { lines: [make.key()], rotation: '', phase: 'Done' }
+  const s = effectiveSpec(requested, decisions)
+  const keys = (): Keys => existing.keys ?? { lines: [generate.key()], rotation: '', phase: 'Done' }
   return [
-    configMap(resource, s, decided),
+    configMap(resource, s, decisions),
     ...(s.networkKey.secretName === undefined ? [keySecret(resource, keys())] : []),
     // Uses the spec's TLS modes, not the current ones, because the rollout waits for these Secrets to exist.
-    ...certificateSecrets(resource, requested, existing.certificates, make.nowMs(), make.certificate),
+    ...certificateSecrets(resource, requested, existing.certificates, generate.nowMs(), generate.certificate),
     ...(s.pod.serviceAccountName === undefined ? [serviceAccount(resource)] : []),
     replicasService(resource),
     udpService(resource, s),
     httpService(resource, s),
-    ...decided.targets.flatMap((target, ordinal) => perReplicaServices(resource, s, ordinal, target)),
+    ...decisions.targets.flatMap((target, ordinal) => perReplicaServices(resource, s, ordinal, target)),
     disruptionBudget(resource),
-    ...(decided.startPods ? [statefulSet(resource, s, decided, existing.volumeTemplate)] : []),
+    ...(decisions.startPods ? [statefulSet(resource, s, decisions, existing.volumeTemplate)] : []),
   ].map(hashed)
 }
 
@@ -65,9 +65,9 @@ export const desiredObjects = (
  */
 export const hashed = (object: KubeObject): KubeObject => {
   const { data, spec, ...rest } = object
-  const { volumeClaimTemplates: _, ...changing } = spec ?? {}
-  const shown = { ...rest, spec: changing }
-  const text = JSON.stringify(object.kind === 'Secret' ? shown : { ...shown, data })
+  const { volumeClaimTemplates: _, ...mutable } = spec ?? {}
+  const hashInput = { ...rest, spec: mutable }
+  const text = JSON.stringify(object.kind === 'Secret' ? hashInput : { ...hashInput, data })
   return {
     ...object,
     metadata: {

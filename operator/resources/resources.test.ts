@@ -18,9 +18,9 @@ import { keysOf } from './secret.ts'
 import { volumeTemplateOf } from './statefulset.ts'
 
 const NOW_MS = Date.parse('2026-01-03T12:00:00Z')
-const NOTHING: ExistingState = { volumeTemplate: null, keys: null, certificates: new Map() }
+const NO_EXISTING_STATE: ExistingState = { volumeTemplate: null, keys: null, certificates: new Map() }
 /** Fake generators. The certificates contain the purpose and names they were issued for. */
-const MAKE: Generators = {
+const GENERATORS: Generators = {
   key: () => 'k'.repeat(64),
   certificate: (purpose, names, stored) => ({
     ca: stored?.ca ?? `authority of ${purpose}`,
@@ -41,7 +41,7 @@ const cluster = (spec: TrackerClusterSpec, annotations: Record<string, string> =
 
 const specOf = (c: Case): TrackerClusterSpec => JSON.parse(c.input === '' ? '{}' : c.input)
 
-const decidedOf = (c: Case): Decisions => {
+const decisionsOf = (c: Case): Decisions => {
   const size = Number(c.options.get('size') ?? 3)
   return {
     bootstrap: c.options.get('bootstrap') === 'create' ? 'create' : 'join',
@@ -92,7 +92,7 @@ test('specs produce the objects in testdata/objects.txt', async () => {
       c.options.has('restart') ? { 'skep.dev/restart': c.options.get('restart')! } : {},
     )
     const s = withDefaults(given, '0.4.0')
-    const objects = desiredObjects(resource, s, decidedOf(c), NOTHING, MAKE)
+    const objects = desiredObjects(resource, s, decisionsOf(c), NO_EXISTING_STATE, GENERATORS)
     if (c.command === 'list') return objects.map((o) => `${o.kind} ${o.metadata.name}`).join('\n')
     if (c.command === 'job') {
       const [purpose, ordinal] = [c.words[0] as 'restore' | 'recover' | 'purge', Number(c.words[1])]
@@ -107,8 +107,11 @@ test('specs produce the objects in testdata/objects.txt', async () => {
         metadata: { ...resource.metadata, name: 'nightly' },
         spec: given as unknown as TrackerBackup['spec'],
       } satisfies TrackerBackup
-      const made = [backupVolume(backup), backupRun(backup, cluster({}), withDefaults(given, '0.4.0'), 3)]
-      return made
+      const generated = [
+        backupVolume(backup),
+        backupRun(backup, cluster({}), withDefaults(given, '0.4.0'), 3),
+      ]
+      return generated
         .flatMap((o) =>
           o === null ? [] : [`${o.kind} ${o.metadata.name}`, show(o, c.options.get('under') ?? '')],
         )
@@ -121,7 +124,7 @@ test('specs produce the objects in testdata/objects.txt', async () => {
 })
 
 test('the pod template depends on the options, but not on cluster size or bootstrap mode', () => {
-  const of = (spec: TrackerClusterSpec, decided: Partial<Decisions> = {}): string => {
+  const of = (spec: TrackerClusterSpec, decisions: Partial<Decisions> = {}): string => {
     const all = {
       bootstrap: 'join',
       clusterID: 'c',
@@ -134,9 +137,9 @@ test('the pod template depends on the options, but not on cluster size or bootst
       replicaTls: 'off',
       replicaSecret: '',
       startPods: true,
-      ...decided,
+      ...decisions,
     } as const
-    const objects = desiredObjects(cluster(spec), withDefaults(spec, '1'), all, NOTHING, MAKE)
+    const objects = desiredObjects(cluster(spec), withDefaults(spec, '1'), all, NO_EXISTING_STATE, GENERATORS)
     return JSON.stringify(
       (objects.find((o) => o.kind === 'StatefulSet')!.spec as { template: object }).template,
     )
@@ -148,7 +151,7 @@ test('the pod template depends on the options, but not on cluster size or bootst
 
 test('an existing volume claim template is never changed', () => {
   const spec: TrackerClusterSpec = { storage: { size: '8Gi', className: 'fast' } }
-  const decided: Decisions = {
+  const decisions: Decisions = {
     bootstrap: 'join',
     clusterID: 'c',
     replicas: 3,
@@ -164,12 +167,12 @@ test('an existing volume claim template is never changed', () => {
   const before = desiredObjects(
     cluster({ storage: { size: '2Gi' } }),
     withDefaults({ storage: { size: '2Gi' } }, '1'),
-    decided,
-    NOTHING,
-    MAKE,
+    decisions,
+    NO_EXISTING_STATE,
+    GENERATORS,
   ).find((o) => o.kind === 'StatefulSet')!
-  const there = { ...NOTHING, volumeTemplate: volumeTemplateOf(before) }
-  const after = desiredObjects(cluster(spec), withDefaults(spec, '1'), decided, there, MAKE).find(
+  const there = { ...NO_EXISTING_STATE, volumeTemplate: volumeTemplateOf(before) }
+  const after = desiredObjects(cluster(spec), withDefaults(spec, '1'), decisions, there, GENERATORS).find(
     (o) => o.kind === 'StatefulSet',
   )!
   assert.deepEqual(
@@ -197,8 +200,8 @@ test('network keys round-trip through a Secret and do not affect its hash annota
         replicaSecret: '',
         startPods: true,
       },
-      { ...NOTHING, keys: k },
-      MAKE,
+      { ...NO_EXISTING_STATE, keys: k },
+      GENERATORS,
     ).find((o) => o.kind === 'Secret')!
   assert.deepEqual(keysOf(objects(keys), 'network.key'), keys)
   assert.equal(

@@ -18,7 +18,7 @@ export type VolumeTemplate = { readonly size: string; readonly className?: strin
 export const statefulSet = (
   resource: TrackerCluster,
   s: ResolvedSpec,
-  decided: Decisions,
+  decisions: Decisions,
   existing: VolumeTemplate | null,
 ): KubeObject => {
   const { name } = resource.metadata
@@ -26,9 +26,9 @@ export const statefulSet = (
   return {
     apiVersion: 'apps/v1',
     kind: 'StatefulSet',
-    metadata: owned(resource, name, 'replica', { [SIZE_ANNOTATION]: String(decided.size) }),
+    metadata: owned(resource, name, 'replica', { [SIZE_ANNOTATION]: String(decisions.size) }),
     spec: {
-      replicas: decided.replicas,
+      replicas: decisions.replicas,
       serviceName: replicasName(name),
       podManagementPolicy: 'Parallel',
       updateStrategy: { type: 'OnDelete' },

@@ -17,7 +17,7 @@ export const keyOf = (kind: string, namespace: string, name: string): string => 
 /** Kinds with graceful deletion: pods wait for their kubelet, and claims for their pods. */
 const GRACEFUL: readonly string[] = ['Pod', 'PersistentVolumeClaim']
 
-export class Server {
+export class ApiServer {
   readonly objects = new Map<string, Stored>()
   readonly log: Change[] = []
   private version = 0
@@ -39,7 +39,7 @@ export class Server {
   create(object: KubeObject): Stored {
     const { metadata } = object
     if (this.get(object.kind as WatchedKind, metadata.namespace!, metadata.name) !== null)
-      throw new ApiError(CONFLICT, `${object.kind} ${metadata.name} is there`)
+      throw new ApiError(CONFLICT, `${object.kind} ${metadata.name} already exists`)
     return this.put({
       ...object,
       metadata: { ...metadata, uid: `u${++this.uids}`, generation: 1, creationTimestamp: this.nowText() },
@@ -76,7 +76,7 @@ export class Server {
 
   update(object: Stored, change: { status?: object; spec?: Json; metadata?: Partial<Meta> }): Stored {
     const existing = this.get(object.kind, object.metadata.namespace!, object.metadata.name)
-    if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} is gone`)
+    if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} not found`)
     const same = (a: unknown, b: unknown): boolean => a === b || JSON.stringify(a) === JSON.stringify(b)
     const unchanged =
       (change.status === undefined || same(change.status, existing.status)) &&
@@ -105,7 +105,7 @@ export class Server {
 
   patchMetadata(kind: WatchedKind, namespace: string, name: string, patch: Json): Stored {
     const existing = this.get(kind, namespace, name)
-    if (existing === null) throw new ApiError(NOT_FOUND, `${kind} ${name} is gone`)
+    if (existing === null) throw new ApiError(NOT_FOUND, `${kind} ${name} not found`)
     const { resourceVersion, annotations, ...rest } = patch as Json & { annotations?: Json }
     this.expect(existing, { resourceVersion } as Meta)
     const merged: Json = { ...existing.metadata.annotations, ...annotations }
@@ -115,7 +115,7 @@ export class Server {
 
   putStatus(object: KubeObject, status: object): Stored {
     const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
-    if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} is gone`)
+    if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} not found`)
     this.expect(existing, object.metadata)
     return this.update(existing, { status: JSON.parse(JSON.stringify(status)) as object })
   }
@@ -155,7 +155,7 @@ export class Server {
   private expect(existing: Stored, expected: Partial<Meta>): void {
     const { uid, resourceVersion } = expected
     if (uid !== undefined && uid !== existing.metadata.uid)
-      throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} is another one`)
+      throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} has a different UID`)
     if (resourceVersion !== undefined && resourceVersion !== existing.metadata.resourceVersion)
       throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} has changed`)
   }
@@ -163,11 +163,11 @@ export class Server {
 
 /** An operator's cache: the server's state up to some position in the change log. */
 export class Cache {
-  private readonly server: Server
+  private readonly server: ApiServer
   private readonly objects = new Map<string, Stored>()
   private at = 0
 
-  constructor(server: Server) {
+  constructor(server: ApiServer) {
     this.server = server
     // A new operator starts with a full list.
     for (const [key, object] of server.objects) this.objects.set(key, object)

@@ -8,8 +8,8 @@ import type { Plan } from '../api/steps.ts'
 import type { TlsMode, TrackerClusterStatus } from '../api/types.ts'
 import { majority } from '../api/units.ts'
 import { modesOf } from '../resources/certificates.ts'
-import type { Server } from './api-server.ts'
-import type { Group } from './raft-group.ts'
+import type { ApiServer } from './api-server.ts'
+import type { RaftGroup } from './raft-group.ts'
 
 /**
  * Time for the operator to learn of a fault: failure detection by the leader, a status poll, and the expiry
@@ -19,16 +19,16 @@ const DETECTION_MS = 15_000
 /** Maximum time that a per-replica Service may select an unready pod. It allows for failed writes. */
 const MAX_FAILOVER_MS = 20_000
 /** Plan reasons under which the operator must not change anything. */
-const HANDS_OFF = ['Paused', 'InvalidSpec', 'VersionSkew', 'StaleCache', 'Deleting']
+const INACTIVE_REASONS = ['Paused', 'InvalidSpec', 'VersionSkew', 'StaleCache', 'Deleting']
 
 export const isReady = (pod: KubeObject): boolean =>
   (pod.status as { conditions?: { type: string; status: string }[] }).conditions?.some(
     (c) => c.type === 'Ready' && c.status === 'True',
   ) ?? false
 
-export class Rules {
-  private readonly server: Server
-  private readonly group: Group
+export class Invariants {
+  private readonly server: ApiServer
+  private readonly group: RaftGroup
   private readonly now: () => number
   /** Time of the last external fault. */
   faultMs = Number.NEGATIVE_INFINITY
@@ -40,18 +40,18 @@ export class Rules {
    */
   twoOwners = false
   /** By per-replica Service, the time since which its target has been unready. */
-  private readonly unanswered = new Map<string, number>()
+  private readonly unreadySince = new Map<string, number>()
   writes = 0
   readonly counts = new Map<string, number>()
   violation: string | null = null
 
-  constructor(server: Server, group: Group, now: () => number) {
+  constructor(server: ApiServer, group: RaftGroup, now: () => number) {
     this.server = server
     this.group = group
     this.now = now
   }
 
-  break(message: string): void {
+  violate(message: string): void {
     this.violation ??= message
   }
 
@@ -61,20 +61,20 @@ export class Rules {
     const enough = alive >= majority(group.voters().length)
     if (enough) this.lostSinceMs = null
     else this.lostSinceMs ??= this.now()
-    if (group.violation !== null) this.break(group.violation)
+    if (group.violation !== null) this.violate(group.violation)
     if (this.twoOwners) return
     // Removed, draining and unreachable replicas are exempt from the key checks.
-    const talking = [...group.processes.values()].filter(
+    const communicating = [...group.processes.values()].filter(
       (p) => p.reachable && !p.draining && !group.removed.has(group.diskOf(p)?.memberID ?? ''),
     )
-    const modes = new Map(talking.map(({ pod }) => [this.modeOf(pod), pod]))
+    const modes = new Map(communicating.map(({ pod }) => [this.modeOf(pod), pod]))
     const [key, certificate] = [modes.get('off'), modes.get('required')]
     if (key !== undefined && certificate !== undefined)
-      this.break(`${key} has the network key alone, and ${certificate} takes nothing but certificates`)
-    for (const { pod, keys } of talking)
-      for (const other of talking)
+      this.violate(`${key} has only the network key, but ${certificate} accepts only certificates`)
+    for (const { pod, keys } of communicating)
+      for (const other of communicating)
         if (keys.names[0] !== undefined && !other.keys.names.includes(keys.names[0]))
-          this.break(`${other.pod} does not know the network key that ${pod} uses`)
+          this.violate(`${other.pod} does not know the network key that ${pod} uses`)
   }
 
   private modeOf(pod: string): TlsMode {
@@ -115,7 +115,7 @@ export class Rules {
       !this.destructionAllowed &&
       !this.hibernated
     )
-      this.break(`${what} although there has been no majority since ${this.lostSinceMs}`)
+      this.violate(`${what} although there has been no majority since ${this.lostSinceMs}`)
   }
 
   /**
@@ -124,15 +124,15 @@ export class Rules {
    */
   addresses(pods: readonly KubeObject[], plan: Plan | null): void {
     const ready = pods.filter((p) => isReady(p) && p.metadata.deletionTimestamp === undefined)
-    const excused = plan === null || ready.length === 0 || HANDS_OFF.includes(plan.reason)
+    const exempt = plan === null || ready.length === 0 || INACTIVE_REASONS.includes(plan.reason)
     for (const service of this.server.list('Service')) {
       const { [POD_LABEL]: target } = (service.spec as { selector: Record<string, string> }).selector
       const { name } = service.metadata
-      if (excused || target === undefined || ready.some((p) => p.metadata.name === target))
-        this.unanswered.delete(name)
-      else if (this.now() - (this.unanswered.get(name) ?? this.now()) > MAX_FAILOVER_MS)
-        this.break(`${name} led to ${target}, which was not ready, for ${MAX_FAILOVER_MS / 1000} seconds`)
-      else if (!this.unanswered.has(name)) this.unanswered.set(name, this.now())
+      if (exempt || target === undefined || ready.some((p) => p.metadata.name === target))
+        this.unreadySince.delete(name)
+      else if (this.now() - (this.unreadySince.get(name) ?? this.now()) > MAX_FAILOVER_MS)
+        this.violate(`${name} selected the unready pod ${target} for ${MAX_FAILOVER_MS / 1000} seconds`)
+      else if (!this.unreadySince.has(name)) this.unreadySince.set(name, this.now())
     }
   }
 
@@ -148,12 +148,12 @@ export class Rules {
     if (after > before.replicas || this.destructionAllowed || this.hibernated) return
     this.quorum('the StatefulSet shrinks')
     if (after < before.replicas - 1)
-      this.break(`the StatefulSet shrinks from ${before.replicas} to ${after} in one step`)
+      this.violate(`the StatefulSet shrinks from ${before.replicas} to ${after} in one step`)
     const gone = this.group.members.find(
       (m) => (ordinalOf('t', m.name) ?? 0) >= after && ordinalOf('t', m.name)! < before.replicas,
     )
     if (gone !== undefined)
-      this.break(`the StatefulSet shrinks to ${after} while ${gone.name} (${gone.id}) is a member`)
+      this.violate(`the StatefulSet shrinks to ${after} while ${gone.name} (${gone.id}) is a member`)
   }
 
   beforeDelete(kind: string, name: string, options: { uid?: string; force?: boolean }): void {
@@ -173,7 +173,7 @@ export class Rules {
     const disk = uid === undefined ? null : (this.group.disks.get(uid) ?? null)
     const voters = this.group.voters()
     if (voters.length === 1 && disk?.memberID === voters[0]!.id && this.now() - this.faultMs > DETECTION_MS)
-      this.break(`claim ${name} of the only voter is deleted`)
+      this.violate(`claim ${name} of the only voter is deleted`)
   }
 
   private checkPodDeletion(name: string, uid: string | undefined): void {
@@ -186,9 +186,10 @@ export class Rules {
     this.quorum(`pod ${name} is deleted`)
     if (voters.length === 1 || this.now() - this.faultMs < DETECTION_MS) return
     if (alive.length - 1 < majority(voters.length))
-      this.break(`pod ${name} is deleted: ${alive.length - 1} of ${voters.length} voters are left`)
+      this.violate(`pod ${name} is deleted: ${alive.length - 1} of ${voters.length} voters are left`)
     const lagging = alive.find((m) => m.id !== id && group.last - group.match(m.id, this.now()) > 2000)
-    if (lagging !== undefined) this.break(`pod ${name} is deleted while voter ${lagging.name} lacks entries`)
+    if (lagging !== undefined)
+      this.violate(`pod ${name} is deleted while voter ${lagging.name} lacks entries`)
   }
 
   /**
@@ -203,11 +204,11 @@ export class Rules {
     if (this.now() - this.faultMs < DETECTION_MS) return
     const member = group.members.find((m) => m.id === disk.memberID)!
     if (group.alive(member.id, this.now()) !== null)
-      this.break(`claim ${name} of ${member.id}, which is alive, is deleted`)
+      this.violate(`claim ${name} of the live member ${member.id} is deleted`)
     if (!member.voter) return
     const kept = group.voters().filter((m) => m.id !== member.id && this.holds(m.id)).length
     if (kept < majority(group.voters().length))
-      this.break(`claim ${name} is deleted: ${kept} of ${group.voters().length} voters still have a volume`)
+      this.violate(`claim ${name} is deleted: ${kept} of ${group.voters().length} voters still have a volume`)
   }
 
   private holds(id: string): boolean {
@@ -220,7 +221,7 @@ export class Rules {
       )
   }
 
-  asked(kind: string, response: MemberResponse): void {
+  beforeMemberRequest(kind: string, response: MemberResponse): void {
     this.count(`${kind} ${response.kind}`)
   }
 }

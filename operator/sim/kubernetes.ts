@@ -8,8 +8,8 @@ import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import { CLUSTER_LABEL, ORDINAL_LABEL, PART_LABEL, PURPOSE_LABEL } from '../api/labels.ts'
 import { claimName, ordinalOf, podName } from '../api/names.ts'
 import { fingerprint, rfc3339 } from '../api/units.ts'
-import type { Json, Server, Stored } from './api-server.ts'
-import type { Group, Process } from './raft-group.ts'
+import type { ApiServer, Json, Stored } from './api-server.ts'
+import type { Process, RaftGroup } from './raft-group.ts'
 
 type Node = { up: boolean; lostMs: number }
 type Container = {
@@ -26,8 +26,8 @@ const EVICTED_MS = 40_000
 
 export class Kubernetes {
   readonly nodes = new Map<string, Node>()
-  private readonly server: Server
-  private readonly group: Group
+  private readonly server: ApiServer
+  private readonly group: RaftGroup
   private readonly random: Random
   private readonly containers = new Map<string, Container>()
   private readonly claimNodes = new Map<string, string>()
@@ -38,7 +38,7 @@ export class Kubernetes {
   readonly localVolumes: boolean
   nowMs = 0
 
-  constructor(server: Server, group: Group, random: Random, nodes: number) {
+  constructor(server: ApiServer, group: RaftGroup, random: Random, nodes: number) {
     this.server = server
     this.group = group
     this.random = random
@@ -49,12 +49,12 @@ export class Kubernetes {
   tick(nowMs: number): void {
     this.nowMs = nowMs
     const parts = [
-      () => this.random.chance(0.7) && this.sets(),
+      () => this.random.chance(0.7) && this.syncStatefulSets(),
       () => this.random.chance(0.8) && this.schedule(),
       () => this.kubelets(),
       () => this.random.chance(0.7) && this.claims(),
       () => this.jobs(),
-      () => this.random.chance(0.3) && this.collect(),
+      () => this.random.chance(0.3) && this.collectGarbage(),
     ]
     for (const part of this.random.shuffle(parts)) part()
   }
@@ -70,11 +70,11 @@ export class Kubernetes {
   }
 
   /** Simulates a power or network failure that makes a node unreachable. */
-  lose(node: string): void {
+  loseNode(node: string): void {
     const n = this.nodes.get(node)!
     n.up = false
     n.lostMs = this.nowMs
-    for (const pod of this.pods()) if (nodeOf(pod) === node) this.reach(pod, false)
+    for (const pod of this.pods()) if (nodeOf(pod) === node) this.setReachable(pod, false)
   }
 
   heal(node: string): void {
@@ -87,7 +87,7 @@ export class Kubernetes {
     }
   }
 
-  private reach(pod: Stored, is: boolean): void {
+  private setReachable(pod: Stored, is: boolean): void {
     const p = this.group.processes.get(pod.metadata.uid!)
     if (p !== undefined) p.reachable = is
   }
@@ -99,7 +99,7 @@ export class Kubernetes {
     if (c !== undefined) Object.assign(c, { exitCode, retryMs: this.nowMs + 1000 })
   }
 
-  private sets(): void {
+  private syncStatefulSets(): void {
     for (const set of this.server.list('StatefulSet')) {
       if (set.metadata.deletionTimestamp !== undefined) continue
       const spec = set.spec as { replicas: number; template: Json }
@@ -115,8 +115,8 @@ export class Kubernetes {
           (pod === undefined || nodeOf(pod) === '') &&
           this.server.get('PersistentVolumeClaim', 'n', claimName(set.metadata.name, i)) === null
         )
-          this.makeClaim(set, i)
-        if (pod === undefined) this.makePod(set, name, revision, spec.template)
+          this.createClaim(set, i)
+        if (pod === undefined) this.createPod(set, name, revision, spec.template)
       }
       for (const pod of existing)
         if ((ordinalOf(set.metadata.name, pod.metadata.name) ?? 0) >= spec.replicas)
@@ -130,7 +130,7 @@ export class Kubernetes {
     return revision
   }
 
-  private makeClaim(set: Stored, ordinal: number): void {
+  private createClaim(set: Stored, ordinal: number): void {
     const labels = { [CLUSTER_LABEL]: set.metadata.name, [PART_LABEL]: 'replica' }
     const metadata = { name: claimName(set.metadata.name, ordinal), namespace: 'n', labels }
     this.server.create({
@@ -141,7 +141,7 @@ export class Kubernetes {
     })
   }
 
-  private makePod(set: Stored, name: string, revision: string, template: Json): void {
+  private createPod(set: Stored, name: string, revision: string, template: Json): void {
     const { metadata, spec } = template as { metadata: { labels: Record<string, string> }; spec: Json }
     const containers = spec.containers as { image: string; args: string[] }[]
     const owner = {
@@ -253,7 +253,7 @@ export class Kubernetes {
         .voters()
         .filter((m) => m.id !== self && this.group.alive(m.id, this.nowMs)?.draining === false)
       if (self === this.group.leader && candidates[0] !== undefined && this.group.pending === null)
-        this.group.ask(process, this.nowMs, { kind: 'transfer', ids: [candidates[0].id] })
+        this.group.handleRequest(process, this.nowMs, { kind: 'transfer', ids: [candidates[0].id] })
     }
     this.readiness(pod, false)
     if (this.nowMs < c.endMs) return
@@ -357,15 +357,15 @@ export class Kubernetes {
         'n',
         claimName(job.metadata.labels![CLUSTER_LABEL]!, Number(job.metadata.labels![ORDINAL_LABEL])),
       )
-      const error = this.work(job.metadata.labels![PURPOSE_LABEL]!, claim?.metadata.uid ?? '')
+      const error = this.runJob(job.metadata.labels![PURPOSE_LABEL]!, claim?.metadata.uid ?? '')
       const type = error === '' ? 'Complete' : 'Failed'
       this.server.update(job, { status: { conditions: [{ type, status: 'True', reason: error }] } })
     }
   }
 
-  private work(purpose: string, claimUid: string): string {
+  private runJob(purpose: string, claimUid: string): string {
     if ([...this.group.processes.values()].some((p) => p.claimUid === claimUid && p.reachable)) {
-      this.group.violation = `a Job works on a volume (${purpose}) while its replica runs`
+      this.group.violation = `a ${purpose} Job uses a volume while its replica is running`
       return 'in use'
     }
     if (purpose === 'purge') this.group.disks.delete(claimUid)
@@ -373,7 +373,7 @@ export class Kubernetes {
   }
 
   /** Garbage collects objects whose owner no longer exists. */
-  private collect(): void {
+  private collectGarbage(): void {
     const uids = new Set([...this.server.objects.values()].map((o) => o.metadata.uid))
     for (const object of [...this.server.objects.values()]) {
       const { ownerReferences: owners, deletionTimestamp, name } = object.metadata

@@ -13,21 +13,21 @@ import {
   TOO_MANY_REQUESTS,
 } from '../api/clients.ts'
 import type { Plan } from '../api/steps.ts'
-import type { World } from '../controller/context.ts'
+import type { ReconcileContext } from '../controller/context.ts'
 import { reconcile } from '../controller/reconcile.ts'
 import { keysToReconcile } from '../controller/workers.ts'
 import { newQueue } from '../kube/queue.ts'
-import { Cache, Crash, type Faults, type Server } from './api-server.ts'
-import { isReady, type Rules } from './invariants.ts'
+import { type ApiServer, Cache, Crash, type Faults } from './api-server.ts'
+import { type Invariants, isReady } from './invariants.ts'
 import type { Kubernetes } from './kubernetes.ts'
-import type { Group, Process } from './raft-group.ts'
+import type { Process, RaftGroup } from './raft-group.ts'
 
 export type SimEnvironment = {
-  readonly server: Server
-  readonly group: Group
+  readonly server: ApiServer
+  readonly group: RaftGroup
   readonly kubernetes: Kubernetes
   readonly faults: Faults
-  readonly rules: Rules
+  readonly invariants: Invariants
   readonly random: Random
   nowMs(): number
   trace(line: string): void
@@ -36,24 +36,24 @@ export type SimEnvironment = {
 const KEY = 'TrackerCluster/n/t'
 
 export class Operator {
-  readonly world: World
+  readonly context: ReconcileContext
   private readonly s: SimEnvironment
   private readonly cache: Cache
-  private readonly queue = newQueue({ firstMs: 500, mostMs: 10_000 })
-  private readonly marks = new Map<string, string>()
+  private readonly queue = newQueue({ firstMs: 500, maxMs: 10_000 })
+  private readonly fingerprints = new Map<string, string>()
   private keys = 0
   last: Plan | null = null
-  passes = 0
+  reconciles = 0
 
   constructor(s: SimEnvironment) {
     this.s = s
     this.cache = new Cache(s.server)
-    this.world = {
+    this.context = {
       api: apiOf(s, this.cache),
       members: membersOf(s),
       nowMs: s.nowMs,
-      makeKey: () => `${String(++this.keys).padStart(8, '0')}-${s.random.word()}-`.padEnd(40, 'k'),
-      makeCertificate: (_purpose, names, kept) => ({
+      generateKey: () => `${String(++this.keys).padStart(8, '0')}-${s.random.word()}-`.padEnd(40, 'k'),
+      issueCertificate: (_purpose, names, kept) => ({
         ca: kept?.ca ?? 'authority',
         caKey: kept?.caKey ?? 'key',
         cert: names.join(),
@@ -62,7 +62,7 @@ export class Operator {
       }),
       repository: 'registry.example/skep',
       version: '1.2.0',
-      memories: new Map(),
+      clusterStates: new Map(),
     }
     this.queue.add(KEY, s.nowMs())
   }
@@ -73,19 +73,19 @@ export class Operator {
     if (this.cache.behind > 0 && !random.chance(lag)) {
       const maxChanges = random.chance(0.8) ? Number.POSITIVE_INFINITY : random.between(1, 4)
       this.cache.follow(maxChanges, (change) => {
-        for (const key of keysToReconcile(change.object.kind, change, this.marks))
+        for (const key of keysToReconcile(change.object.kind, change, this.fingerprints))
           this.queue.add(key, this.s.nowMs())
       })
     }
     const key = this.queue.take(this.s.nowMs())
     if (key === null) return
-    this.passes++
+    this.reconciles++
     try {
-      const pass = await reconcile(this.world, 'n', 't')
-      this.last = pass?.plan ?? null
-      if (pass !== null && pass.plan.step.kind !== 'none')
-        this.s.trace(`${pass.plan.reason}: ${pass.plan.message}`)
-      this.queue.done(key, pass === null ? null : this.s.nowMs() + pass.plan.requeueAfterMs)
+      const result = await reconcile(this.context, 'n', 't')
+      this.last = result?.plan ?? null
+      if (result !== null && result.plan.step.kind !== 'none')
+        this.s.trace(`${result.plan.reason}: ${result.plan.message}`)
+      this.queue.done(key, result === null ? null : this.s.nowMs() + result.plan.requeueAfterMs)
     } catch (error) {
       if (error instanceof Crash) throw error
       this.s.trace(`failed: ${(error as Error).message}`)
@@ -99,24 +99,24 @@ const apiOf = (s: SimEnvironment, cache: Cache): Api => {
   const writing = async <T>(what: string, write: () => T): Promise<T> => {
     const { faults, random } = s
     if (--faults.crashAfter === 0) throw new Crash(`before ${what}`)
-    if (random.chance(faults.failures)) throw new ApiError(0, `${what}: no answer`)
-    s.rules.writes++
+    if (random.chance(faults.failures)) throw new ApiError(0, `${what}: no response`)
+    s.invariants.writes++
     const done = write()
     s.trace(`  ${what}`)
     if (--faults.crashAfter === 0) throw new Crash(`after ${what}`)
-    if (random.chance(faults.failures)) throw new ApiError(0, `${what}: no answer, but done`)
+    if (random.chance(faults.failures)) throw new ApiError(0, `${what}: applied, but the response was lost`)
     return done
   }
-  const { server, rules } = s
+  const { server, invariants } = s
   return {
     list: (kind, _namespace, labels = {}) => cache.list(kind, labels),
     cached: (kind, namespace, name) => cache.get(kind, namespace, name),
-    silent: () => null,
-    look: () => Promise.resolve(null),
+    stalledKind: () => null,
+    readClusterScoped: () => Promise.resolve(null),
     get: (kind, namespace, name) => Promise.resolve(server.get(kind, namespace, name)),
     apply: (object) =>
       writing(`apply ${object.kind} ${object.metadata.name}`, () => {
-        rules.beforeApply(object)
+        invariants.beforeApply(object)
         return server.apply(JSON.parse(JSON.stringify(object)) as KubeObject)
       }),
     patchMetadata: (kind, namespace, name, metadata) =>
@@ -127,7 +127,7 @@ const apiOf = (s: SimEnvironment, cache: Cache): Api => {
       writing(`status of ${object.metadata.name}`, () => server.putStatus(object, status)),
     delete: (kind, namespace, name, options) =>
       writing(`delete ${kind} ${name}`, () => {
-        rules.beforeDelete(kind, name, options)
+        invariants.beforeDelete(kind, name, options)
         server.delete(kind, namespace, name, options)
       }),
     evict: (namespace, pod, uid) =>
@@ -135,7 +135,7 @@ const apiOf = (s: SimEnvironment, cache: Cache): Api => {
         const others = s.kubernetes.pods().filter((p) => p.metadata.name !== pod)
         if (others.some((p) => !isReady(p)))
           throw new ApiError(TOO_MANY_REQUESTS, 'the disruption budget forbids it')
-        rules.beforeDelete('Pod', pod, { uid })
+        invariants.beforeDelete('Pod', pod, { uid })
         server.delete('Pod', namespace, pod, { uid })
       }),
     event: () => Promise.resolve(),
@@ -147,7 +147,7 @@ const membersOf = (s: SimEnvironment): Members => {
   const reached = (at: MemberAddress): Process => {
     const p = group.processes.get(at.podUid)
     if (p === undefined || !p.reachable || s.nowMs() - p.startedMs < 500 || random.chance(faults.failures))
-      throw new Error('no answer')
+      throw new Error('no response')
     return p
   }
   const change =
@@ -158,13 +158,15 @@ const membersOf = (s: SimEnvironment): Members => {
       try {
         p = reached(at)
       } catch {
-        return { kind: 'unknown', sentence: 'no answer' }
+        return { kind: 'unknown', message: 'no response' }
       }
-      const response = group.ask(p, s.nowMs(), { kind, ids: typeof who === 'string' ? [who] : who })
-      s.rules.asked(kind, response)
-      s.trace(`  ${kind} ${String(who)}: ${response.kind} (${response.sentence})`)
+      const response = group.handleRequest(p, s.nowMs(), { kind, ids: typeof who === 'string' ? [who] : who })
+      s.invariants.beforeMemberRequest(kind, response)
+      s.trace(`  ${kind} ${String(who)}: ${response.kind} (${response.message})`)
       if (--faults.crashAfter === 0) throw new Crash(`after ${kind}`)
-      return random.chance(faults.failures) ? { kind: 'unknown', sentence: 'no answer, but done' } : response
+      return random.chance(faults.failures)
+        ? { kind: 'unknown', message: 'applied, but the response was lost' }
+        : response
     }
   return {
     status: async (at) => group.report(reached(at), s.nowMs()),

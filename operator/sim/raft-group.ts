@@ -39,7 +39,7 @@ const ELECTION_MS = 1500
 /** Startup time during which a new process does not respond. */
 const START_MS = 1000
 
-export class Group {
+export class RaftGroup {
   readonly disks = new Map<string, Disk>()
   readonly processes = new Map<string, Process>()
   members: Member[] = []
@@ -55,7 +55,7 @@ export class Group {
   violation: string | null = null
   /** Number of clusters bootstrapped so far. More than one is a violation. */
   bootstraps = 0
-  private readonly heard = new Map<string, number>()
+  private readonly lastContact = new Map<string, number>()
   private readonly lastFollowedMs = new Map<string, number>()
   private silentSinceMs: number | null = null
   private ids = 100
@@ -152,7 +152,7 @@ export class Group {
         for (const m of named.filter((o) => !o.voter)) this.removed.add(m.id)
         this.members = this.members.filter((m) => m.voter || m.name !== p.pod)
         this.members.push({ id, name: p.pod, voter: false })
-        this.heard.set(id, nowMs)
+        this.lastContact.set(id, nowMs)
         if (this.disks.get(p.claimUid) == null)
           this.disks.set(p.claimUid, { clusterID: this.clusterID, memberID: id, match: 0, term: this.term })
       },
@@ -186,12 +186,12 @@ export class Group {
   private lead(id: string, nowMs: number): void {
     const match = this.match(id, nowMs)
     if (match < this.acked)
-      this.violation = `${this.acked - match} acknowledged entries are lost: ${id} leads with ${match} of ${this.acked}`
+      this.violation = `${this.acked - match} acknowledged entries are lost: leader ${id} has ${match} of ${this.acked}`
     this.leader = id
     this.term++
     this.last = match
     this.silentSinceMs = null
-    for (const m of this.members) this.heard.set(m.id, nowMs)
+    for (const m of this.members) this.lastContact.set(m.id, nowMs)
   }
 
   private replicate(nowMs: number): void {
@@ -199,7 +199,7 @@ export class Group {
     for (const m of this.members) {
       const p = this.alive(m.id, nowMs)
       if (p === null) continue
-      this.heard.set(m.id, nowMs)
+      this.lastContact.set(m.id, nowMs)
       const disk = this.diskOf(p)!
       disk.term = this.term
       const behind = this.last - disk.match
@@ -238,7 +238,7 @@ export class Group {
   }
 
   private change(members: readonly Member[], nowMs: number): void {
-    if (this.pending !== null) this.violation = 'two changes of members at once'
+    if (this.pending !== null) this.violation = 'two concurrent membership changes'
     this.pending = {
       doneMs: nowMs + this.random.between(50, 800),
       next: members,
@@ -263,7 +263,7 @@ export class Group {
   }
 
   /** Handles a control request to this process as the tracker would. */
-  ask(
+  handleRequest(
     p: Process,
     nowMs: number,
     request: {
@@ -271,42 +271,42 @@ export class Group {
       ids: readonly string[]
     },
   ): MemberResponse {
-    const later = (sentence: string): MemberResponse => ({ kind: 'later', sentence })
-    const refused = (sentence: string): MemberResponse => ({ kind: 'refused', sentence })
-    const done = (sentence: string): MemberResponse => ({ kind: 'done', sentence })
+    const retry = (message: string): MemberResponse => ({ kind: 'retry', message })
+    const rejected = (message: string): MemberResponse => ({ kind: 'rejected', message })
+    const done = (message: string): MemberResponse => ({ kind: 'done', message })
     if (request.kind === 'drain' || request.kind === 'undrain') {
       p.draining = request.kind === 'drain'
-      return done(p.draining ? 'not ready any more' : 'ready again')
+      return done(p.draining ? 'draining' : 'ready again')
     }
     const self = this.diskOf(p)?.memberID
-    if (self === undefined || self !== this.leader) return later('this replica is not the leader')
-    if (this.pending !== null) return later('a membership change is already in progress')
-    if (!this.hasQuorum(nowMs)) return refused('no majority')
+    if (self === undefined || self !== this.leader) return retry('this replica is not the leader')
+    if (this.pending !== null) return retry('a membership change is in progress')
+    if (!this.hasQuorum(nowMs)) return rejected('no majority')
     const found = request.ids.map((id) => this.members.find((m) => m.id === id))
-    if (found.some((m) => m === undefined)) return refused('no such member')
+    if (found.some((m) => m === undefined)) return rejected('no such member')
     const who = found as Member[]
     const voting = (ids: readonly string[], is: boolean): Member[] =>
       this.members.map((m) => (ids.includes(m.id) ? { ...m, voter: is } : { ...m }))
     switch (request.kind) {
       case 'promote': {
         if (who.every((m) => m.voter)) return done('already a voter')
-        if (who.some((m) => !m.voter && !this.caughtUp(m, nowMs))) return refused('not caught up')
+        if (who.some((m) => !m.voter && !this.caughtUp(m, nowMs))) return rejected('not caught up')
         return this.take(voting(request.ids, true), nowMs)
       }
       case 'demote': {
-        if (who.every((m) => !m.voter)) return done('a learner already')
-        if (who.some((m) => m.id === self)) return later('leadership moves first')
+        if (who.every((m) => !m.voter)) return done('already a learner')
+        if (who.some((m) => m.id === self)) return retry('transferring leadership first')
         return this.take(voting(request.ids, false), nowMs)
       }
       case 'transfer': {
         const to = who[0]!
         if (to.id === self) return done('already the leader')
-        if (!to.voter || !this.caughtUp(to, nowMs)) return refused('cannot take over now')
+        if (!to.voter || !this.caughtUp(to, nowMs)) return rejected('the target cannot become leader now')
         // The target catches up before it starts its election.
         const disk = this.diskOf(this.alive(to.id, nowMs)!)!
         disk.match = this.last
         this.lead(to.id, nowMs)
-        return done('it leads')
+        return done('leadership transferred')
       }
       case 'remove':
         return this.removal(who[0]!, self, nowMs)
@@ -315,19 +315,19 @@ export class Group {
 
   private removal(m: Member, self: string, nowMs: number): MemberResponse {
     const rest = this.members.filter((o) => o.id !== m.id).map((o) => ({ ...o }))
-    if (rest.length === 0) return { kind: 'refused', sentence: 'the only member' }
+    if (rest.length === 0) return { kind: 'rejected', message: 'the only member' }
     const voters = rest.filter((o) => o.voter)
     const promotable = rest.filter((o) => !o.voter && this.caughtUp(o, nowMs))
     if (!m.voter) return this.take(rest, nowMs)
     if (voters.length > 0 && m.id === self) {
       const to = voters.find((o) => this.caughtUp(o, nowMs))
-      if (to === undefined) return { kind: 'refused', sentence: 'nobody can take over' }
+      if (to === undefined) return { kind: 'rejected', message: 'no voter can become leader' }
       this.lead(to.id, nowMs)
-      return { kind: 'later', sentence: 'leadership moves first' }
+      return { kind: 'retry', message: 'transferring leadership first' }
     }
     if (voters.length % 2 === 0 && promotable[0] !== undefined) promotable[0].voter = true
     else if (voters.length === 0)
-      return { kind: 'refused', sentence: 'the only voter, and no learner has caught up' }
+      return { kind: 'rejected', message: 'the only voter, and no learner has caught up' }
     else if (voters.length % 2 === 0) {
       const back = voters.filter((o) => o.id !== self)
       const dead = back.find((o) => this.alive(o.id, nowMs) === null) ?? back.at(-1)
@@ -338,10 +338,11 @@ export class Group {
 
   private take(members: readonly Member[], nowMs: number): MemberResponse {
     const voters = members.filter((m) => m.voter).length
-    if (voters !== oddUpTo(voters)) return { kind: 'refused', sentence: `${voters} voters` }
-    if (!this.quorumOf(members, nowMs)) return { kind: 'refused', sentence: 'too few would be alive' }
+    if (voters !== oddUpTo(voters)) return { kind: 'rejected', message: `${voters} voters` }
+    if (!this.quorumOf(members, nowMs))
+      return { kind: 'rejected', message: 'too few voters would remain alive' }
     this.change(members, nowMs)
-    return { kind: 'done', sentence: 'done' }
+    return { kind: 'done', message: 'done' }
   }
 
   /**
@@ -350,7 +351,7 @@ export class Group {
    */
   recover(claimUid: string): string {
     const disk = this.disks.get(claimUid)
-    if (disk == null || !this.members.some((m) => m.id === disk.memberID)) return 'it is no member'
+    if (disk == null || !this.members.some((m) => m.id === disk.memberID)) return 'not a member'
     const better = this.voters().find((m) => this.matchOnDisk(m.id) > disk.match)
     if (better !== undefined && disk.match < this.acked)
       this.violation = `recovered from ${disk.match} of ${this.acked}, and ${better.name} had more`
@@ -374,7 +375,7 @@ export class Group {
   report(p: Process, nowMs: number): MemberReport {
     const disk = this.diskOf(p)
     const joined = disk !== null
-    const leads = joined && disk.memberID === this.leader
+    const isLeader = joined && disk.memberID === this.leader
     const led = this.leader !== null && this.alive(this.leader, nowMs) !== null && p.reachable
     const removed = joined && this.removed.has(disk.memberID)
     const ready = this.readyAt(p, nowMs)
@@ -382,44 +383,46 @@ export class Group {
       name: p.pod,
       version: p.version,
       ready,
-      notReady: ready ? '' : 'not caught up',
-      birthAwaits: joined ? '' : 'no member of a cluster answers yet',
+      notReadyReason: ready ? '' : 'not caught up',
+      bootstrapPendingReason: joined ? '' : 'no cluster member has responded yet',
       draining: p.draining,
       networkKeys: p.keys.names,
       clusterID: disk?.clusterID ?? '',
       memberID: disk?.memberID ?? '0',
-      leads,
+      isLeader,
       leaderID: led ? this.leader! : '0',
       term: disk?.term ?? 0,
       commitIndex: Math.min(this.acked, disk?.match ?? 0),
       lastIndex: disk?.match ?? 0,
-      changing: leads && this.pending !== null,
-      awaits: '',
+      membershipChanging: isLeader && this.pending !== null,
+      pendingReason: '',
       removed: removed ? 'removed' : '',
-      members: joined && !removed ? this.members.map((m) => this.raftMemberOf(m, leads, nowMs)) : [],
+      members: joined && !removed ? this.members.map((m) => this.raftMemberOf(m, isLeader, nowMs)) : [],
       certificates: [],
       announcesPerSecond: 0,
       announces: 0,
-      announcesPrivate: 0,
+      privateAnnounces: 0,
       torrents: 0,
       peers: 0,
-      tableShare: 0,
+      tableUsage: 0,
       diskFull: false,
-      xdpFault: null,
+      xdpError: null,
     }
   }
 
-  private raftMemberOf(m: Member, leads: boolean, nowMs: number): RaftMember {
+  private raftMemberOf(m: Member, isLeader: boolean, nowMs: number): RaftMember {
     const lost = m.voter ? undefined : this.members.find((o) => o.voter && o.name === m.name)
     return {
       id: m.id,
       name: m.name,
       voter: m.voter,
       lag:
-        leads && this.alive(m.id, nowMs) !== null ? Math.max(0, this.last - this.match(m.id, nowMs)) : null,
-      heardMsAgo: leads && this.heard.has(m.id) ? nowMs - this.heard.get(m.id)! : null,
+        isLeader && this.alive(m.id, nowMs) !== null
+          ? Math.max(0, this.last - this.match(m.id, nowMs))
+          : null,
+      lastContactMsAgo: isLeader && this.lastContact.has(m.id) ? nowMs - this.lastContact.get(m.id)! : null,
       replaces: lost !== undefined && this.alive(lost.id, nowMs) === null ? lost.id : '0',
-      diskFails: false,
+      diskFailing: false,
       draining: this.alive(m.id, nowMs)?.draining ?? false,
     }
   }

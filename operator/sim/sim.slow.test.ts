@@ -8,8 +8,8 @@ const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 
 
 // Regression seeds.
 for (const [seed, what] of [
-  [20220, 'a majority lost, and learners that answer'],
-  [20070, 'a majority lost, and the pod with the data scaled away by hand'],
+  [20220, 'a majority is lost while learners still respond'],
+  [20070, 'a majority is lost, and a manual scale-down removes the pod with the data'],
 ] as const)
   test(`regression seed ${seed}: ${what}`, async () => {
     assert.equal((await simulate({ seed })).violation, null, reproCommand(seed))
@@ -26,10 +26,10 @@ test('the scripted lifecycle completes safely with a crash at every 41st crash p
   for (let at = 20; ; at += 41) {
     const o = await simulate({
       seed: 1,
-      calm: true,
+      noFaults: true,
       crashAt: at,
       specChanges: LIFECYCLE_SCRIPT,
-      troubleSeconds: LIFECYCLE_SECONDS,
+      faultSeconds: LIFECYCLE_SECONDS,
     })
     assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim -- operator --crashes`)
     if (o.crashes === 0) break

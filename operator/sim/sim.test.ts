@@ -22,10 +22,10 @@ test('the scripted lifecycle completes safely with a crash at sampled writes', a
   for (let at = 1; ; at += STRIDE) {
     const o = await simulate({
       seed: 1,
-      calm: true,
+      noFaults: true,
       crashAt: at,
       specChanges: LIFECYCLE_SCRIPT,
-      troubleSeconds: LIFECYCLE_SECONDS,
+      faultSeconds: LIFECYCLE_SECONDS,
     })
     assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim -- operator --crashes`)
     if (o.crashes === 0) break
@@ -34,7 +34,7 @@ test('the scripted lifecycle completes safely with a crash at sampled writes', a
 
 test('the same seed produces the same trace', async () => {
   const lines: string[][] = [[], []]
-  for (const into of lines) await simulate({ seed: 5, troubleSeconds: 60, trace: (line) => into.push(line) })
+  for (const into of lines) await simulate({ seed: 5, faultSeconds: 60, trace: (line) => into.push(line) })
   assert.ok(lines[0]!.length > 10)
   assert.deepEqual(lines[0], lines[1])
 })
@@ -43,46 +43,46 @@ test('the same seed produces the same trace', async () => {
 const healthySimulation = async (): Promise<Simulation> => {
   const sim = new Simulation({
     seed: 3,
-    calm: true,
+    noFaults: true,
     specChanges: LIFECYCLE_SCRIPT.slice(0, 1),
-    troubleSeconds: 30,
+    faultSeconds: 30,
   })
   assert.equal((await sim.run()).violation, null)
   return sim
 }
 
-const bugs: Record<string, { strike: (sim: Simulation) => void; says: RegExp }> = {
-  'a StatefulSet that shrinks under a member': {
-    strike: ({ rules, server }) => {
+const bugs: Record<string, { inject: (sim: Simulation) => void; expected: RegExp }> = {
+  'a scale-down that removes the pod of a member': {
+    inject: ({ invariants, server }) => {
       const set = server.get('StatefulSet', 'n', 't')!
-      rules.beforeApply({ ...set, spec: { ...set.spec, replicas: 2 } } as KubeObject)
+      invariants.beforeApply({ ...set, spec: { ...set.spec, replicas: 2 } } as KubeObject)
     },
-    says: /while t-2 .* is a member/,
+    expected: /while t-2 .* is a member/,
   },
-  'a StatefulSet that shrinks by two': {
-    strike: ({ rules, server }) => {
+  'a scale-down by two pods at once': {
+    inject: ({ invariants, server }) => {
       const set = server.get('StatefulSet', 'n', 't')!
-      rules.beforeApply({ ...set, spec: { ...set.spec, replicas: 1 } } as KubeObject)
+      invariants.beforeApply({ ...set, spec: { ...set.spec, replicas: 1 } } as KubeObject)
     },
-    says: /in one step/,
+    expected: /in one step/,
   },
-  'the volume of a living member': {
-    strike: ({ rules, server }) =>
-      rules.beforeDelete('PersistentVolumeClaim', 'data-t-1', {
+  "the deletion of a live member's volume": {
+    inject: ({ invariants, server }) =>
+      invariants.beforeDelete('PersistentVolumeClaim', 'data-t-1', {
         uid: server.get('PersistentVolumeClaim', 'n', 'data-t-1')!.metadata.uid!,
       }),
-    says: /which is alive/,
+    expected: /of the live member/,
   },
-  'a second pod below the majority': {
-    strike: (sim) => {
+  'a pod deletion that breaks the quorum': {
+    inject: (sim) => {
       const [a, b] = sim.kubernetes.pods()
       sim.kubernetes.kill(a!, 1)
-      sim.rules.beforeDelete('Pod', b!.metadata.name, { uid: b!.metadata.uid! })
+      sim.invariants.beforeDelete('Pod', b!.metadata.name, { uid: b!.metadata.uid! })
     },
-    says: /1 of 3 voters are left/,
+    expected: /1 of 3 voters are left/,
   },
   'a second cluster': {
-    strike: (sim) => {
+    inject: (sim) => {
       const [process] = sim.group.processes.values()
       sim.group.processes.set('x', {
         ...process!,
@@ -93,36 +93,36 @@ const bugs: Record<string, { strike: (sim: Simulation) => void; says: RegExp }> 
         startedMs: 0,
       })
       sim.group.tick(Date.parse('2026-01-03T13:00:00Z'))
-      sim.rules.tick()
+      sim.invariants.tick()
     },
-    says: /a second cluster was bootstrapped/,
+    expected: /a second cluster was bootstrapped/,
   },
-  'acknowledged entries that are lost': {
-    strike: (sim) => {
+  'the loss of acknowledged entries': {
+    inject: (sim) => {
       for (const disk of sim.group.disks.values()) if (disk !== null) disk.match = 1
       sim.group.leader = null
       for (let i = 0; i < 20; i++) sim.group.tick(Date.parse('2026-01-03T13:00:00Z') + i * 500)
-      sim.rules.tick()
+      sim.invariants.tick()
     },
-    says: /acknowledged entries are lost/,
+    expected: /acknowledged entries are lost/,
   },
-  'a network key that is dropped too soon': {
-    strike: (sim) => {
+  'a network key that is dropped too early': {
+    inject: (sim) => {
       const [process] = sim.group.processes.values()
       process!.keys.names = ['another']
-      sim.rules.tick()
+      sim.invariants.tick()
     },
-    says: /does not know the network key/,
+    expected: /does not know the network key/,
   },
 }
 
-for (const [what, { strike, says }] of Object.entries(bugs)) {
+for (const [what, { inject, expected }] of Object.entries(bugs)) {
   let sim: Simulation
   before(async () => {
     sim = await healthySimulation()
   })
   test(`the invariants detect ${what}`, () => {
-    strike(sim)
-    assert.match(sim.rules.violation ?? '', says)
+    inject(sim)
+    assert.match(sim.invariants.violation ?? '', expected)
   })
 }

@@ -4,13 +4,13 @@
 import { parseArgs } from 'node:util'
 import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, type Outcome, simulate } from './simulation.ts'
 
-const USAGE = `npm run sim -- operator [--seeds 1000] [--from 1] [--trouble 180] [--trace]
+const USAGE = `npm run sim -- operator [--seeds 1000] [--from 1] [--fault-seconds 180] [--trace]
 
---seeds N     lives to simulate
---from N      the first seed
---trouble S   simulated seconds of trouble in each
---trace       print what happens (with --seeds 1)
---crashes     one day without other faults, with the operator gone at each of its writes in turn
+--seeds N            number of seeds to simulate
+--from N             first seed
+--fault-seconds S    length of the fault phase, in simulated seconds
+--trace              print every action (use with --seeds 1)
+--crashes            run a scripted lifecycle repeatedly, crashing the operator at each write in turn
 `
 
 const main = async (): Promise<number> => {
@@ -18,7 +18,7 @@ const main = async (): Promise<number> => {
     options: {
       seeds: { type: 'string', default: '1000' },
       from: { type: 'string', default: '1' },
-      trouble: { type: 'string', default: '180' },
+      'fault-seconds': { type: 'string', default: '180' },
       trace: { type: 'boolean', default: false },
       crashes: { type: 'boolean', default: false },
       help: { type: 'boolean', default: false },
@@ -28,31 +28,31 @@ const main = async (): Promise<number> => {
     process.stdout.write(USAGE)
     return 0
   }
-  const [seeds, from, trouble] = [values.seeds, values.from, values.trouble].map(Number) as [
+  const [seeds, from, faultSeconds] = [values.seeds, values.from, values['fault-seconds']].map(Number) as [
     number,
     number,
     number,
   ]
   const print = (text: string): void => void process.stdout.write(`${text}\n`)
-  const began = performance.now()
+  const startMs = performance.now()
   if (values.crashes) return crashes(print)
   const all: Outcome[] = []
   for (let seed = from; seed < from + seeds; seed++) {
     const outcome = await simulate({
       seed,
-      troubleSeconds: trouble,
+      faultSeconds,
       ...(values.trace ? { trace: print } : {}),
     })
     all.push(outcome)
     if (outcome.violation !== null)
       print(
-        `FAILED  seed ${seed}: ${outcome.violation}\n        npm run sim -- operator --seeds 1 --from ${seed} --trouble ${trouble} --trace`,
+        `FAILED  seed ${seed}: ${outcome.violation}\n        npm run sim -- operator --seeds 1 --from ${seed} --fault-seconds ${faultSeconds} --trace`,
       )
   }
   for (const line of summary(all)) print(line)
   const failed = all.filter((o) => o.violation !== null).length
   print(
-    `operator sim: ${all.length - failed} passed, ${failed} failed (${((performance.now() - began) / 1000).toFixed(1)} s)`,
+    `operator sim: ${all.length - failed} passed, ${failed} failed (${((performance.now() - startMs) / 1000).toFixed(1)} s)`,
   )
   return failed === 0 ? 0 : 1
 }
@@ -65,10 +65,10 @@ const crashes = async (print: (text: string) => void): Promise<number> => {
   for (let at = 1; ; at++) {
     const o = await simulate({
       seed: 1,
-      calm: true,
+      noFaults: true,
       crashAt: at,
       specChanges: LIFECYCLE_SCRIPT,
-      troubleSeconds: LIFECYCLE_SECONDS,
+      faultSeconds: LIFECYCLE_SECONDS,
     })
     if (o.violation !== null) {
       failed++
@@ -90,11 +90,11 @@ const summary = (all: readonly Outcome[]): string[] => {
       .map(([what, n]) => `${what} ${n}`)
       .join(', ')
   }
-  const settled = all.map((o) => o.settledSeconds ?? Number.POSITIVE_INFINITY).sort((a, b) => a - b)
+  const converged = all.map((o) => o.convergedSeconds ?? Number.POSITIVE_INFINITY).sort((a, b) => a - b)
   return [
     `faults    ${merged((o) => o.faults)}, crashes of the operator ${total((o) => o.crashes)}`,
-    `did       ${merged((o) => o.counts)}`,
-    `passes ${total((o) => o.passes)}, writes ${total((o) => o.writes)}; converged after ${settled[Math.floor(settled.length / 2)]} s (median), ${settled.at(-1)} s (longest)`,
+    `actions   ${merged((o) => o.counts)}`,
+    `reconciles ${total((o) => o.reconciles)}, writes ${total((o) => o.writes)}; converged after ${converged[Math.floor(converged.length / 2)]} s (median), ${converged.at(-1)} s (longest)`,
   ]
 }
 

@@ -6,16 +6,16 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { ORDINAL_LABEL, POD_LABEL } from '../api/labels.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
 import { oddUpTo, rfc3339 } from '../api/units.ts'
-import { Crash, type Faults, Server, type Stored } from './api-server.ts'
-import { Rules } from './invariants.ts'
+import { ApiServer, Crash, type Faults, type Stored } from './api-server.ts'
+import { Invariants } from './invariants.ts'
 import { Kubernetes, nodeOf } from './kubernetes.ts'
 import { Operator, type SimEnvironment } from './operator.ts'
-import { Group, type Process } from './raft-group.ts'
+import { type Process, RaftGroup } from './raft-group.ts'
 
 export type SimOptions = {
   readonly seed: number
   /** Length of the fault phase in simulated seconds. Default 180. */
-  readonly troubleSeconds?: number
+  readonly faultSeconds?: number
   /** Scripted spec and annotation changes to use instead of random ones. `at` is in seconds. */
   readonly specChanges?: readonly {
     readonly at: number
@@ -28,7 +28,7 @@ export type SimOptions = {
    */
   readonly crashAt?: number
   /** Inject no faults other than the `crashAt` crash. */
-  readonly calm?: boolean
+  readonly noFaults?: boolean
   /** Receives the trace output, line by line. */
   readonly trace?: (line: string) => void
 }
@@ -40,8 +40,8 @@ export type Outcome = {
    * Simulated seconds from the end of the fault phase until convergence, or null if the cluster never
    * converged.
    */
-  readonly settledSeconds: number | null
-  readonly passes: number
+  readonly convergedSeconds: number | null
+  readonly reconciles: number
   readonly writes: number
   readonly crashes: number
   readonly counts: ReadonlyMap<string, number>
@@ -49,7 +49,7 @@ export type Outcome = {
 }
 
 const TICK_MS = 500
-const BEGIN_MS = Date.parse('2026-01-03T12:00:00Z')
+const START_MS = Date.parse('2026-01-03T12:00:00Z')
 /**
  * Deadline for convergence after the fault phase. It allows for detecting lost nodes and refilling volumes.
  */
@@ -73,17 +73,17 @@ const CONFIRMATION = 'I accept losing what only the lost replicas had'
 export class Simulation {
   private readonly o: SimOptions
   private readonly random: Random
-  private nowMs = BEGIN_MS
-  readonly server: Server
-  readonly group: Group
+  private nowMs = START_MS
+  readonly server: ApiServer
+  readonly group: RaftGroup
   readonly kubernetes: Kubernetes
-  readonly rules: Rules
+  readonly invariants: Invariants
   private readonly faults: Faults
-  private readonly surroundings: SimEnvironment
+  private readonly environment: SimEnvironment
   private operator: Operator
   /** A previous operator that has lost its Lease but is still running. */
   private staleOperator: { operator: Operator; untilMs: number } | null = null
-  private passes = 0
+  private reconciles = 0
   private crashes = 0
   private downUntilMs = 0
   private readonly counts = new Map<string, number>()
@@ -92,22 +92,22 @@ export class Simulation {
   constructor(o: SimOptions) {
     this.o = o
     this.random = new Random(o.seed)
-    this.server = new Server(() => rfc3339(this.nowMs))
-    this.group = new Group(this.random.fork())
+    this.server = new ApiServer(() => rfc3339(this.nowMs))
+    this.group = new RaftGroup(this.random.fork())
     this.kubernetes = new Kubernetes(this.server, this.group, this.random.fork(), this.random.between(4, 7))
-    const calm = o.calm === true
+    const noFaults = o.noFaults === true
     this.faults = {
       random: this.random,
-      failures: calm ? 0 : this.random.pick([0, 0, 0.01, 0.05]),
+      failures: noFaults ? 0 : this.random.pick([0, 0, 0.01, 0.05]),
       crashAfter: o.crashAt ?? this.nextCrash(),
     }
-    this.rules = new Rules(this.server, this.group, () => this.nowMs)
-    this.surroundings = {
+    this.invariants = new Invariants(this.server, this.group, () => this.nowMs)
+    this.environment = {
       server: this.server,
       group: this.group,
       kubernetes: this.kubernetes,
       faults: this.faults,
-      rules: this.rules,
+      invariants: this.invariants,
       random: this.random.fork(),
       nowMs: () => this.nowMs,
       trace: (line) => this.log(line),
@@ -118,15 +118,15 @@ export class Simulation {
       metadata: { name: 't', namespace: 'n', annotations: {} },
       spec: o.specChanges?.[0]?.spec ?? this.firstSpec(),
     })
-    this.operator = new Operator(this.surroundings)
+    this.operator = new Operator(this.environment)
   }
 
   private log(line: string): void {
-    this.o.trace?.(`${((this.nowMs - BEGIN_MS) / 1000).toFixed(2).padStart(8)} ${line}`)
+    this.o.trace?.(`${((this.nowMs - START_MS) / 1000).toFixed(2).padStart(8)} ${line}`)
   }
 
   private nextCrash(): number {
-    if (this.o.calm === true || this.o.crashAt !== undefined) return Number.POSITIVE_INFINITY
+    if (this.o.noFaults === true || this.o.crashAt !== undefined) return Number.POSITIVE_INFINITY
     return this.random.chance(0.6) ? this.random.between(1, 40) : Number.POSITIVE_INFINITY
   }
 
@@ -148,39 +148,39 @@ export class Simulation {
   }
 
   async run(): Promise<Outcome> {
-    const troubleMs = (this.o.troubleSeconds ?? 180) * 1000
-    const faultsEndMs = BEGIN_MS + troubleMs
-    let settledMs: number | null = null
-    while (this.nowMs < faultsEndMs && this.rules.violation === null) {
+    const faultMs = (this.o.faultSeconds ?? 180) * 1000
+    const faultsEndMs = START_MS + faultMs
+    let convergedMs: number | null = null
+    while (this.nowMs < faultsEndMs && this.invariants.violation === null) {
       this.injectFaults()
       await this.tick(0.3)
     }
     this.stopFaults()
-    while (this.nowMs < faultsEndMs + CONVERGENCE_TIMEOUT_MS && this.rules.violation === null) {
+    while (this.nowMs < faultsEndMs + CONVERGENCE_TIMEOUT_MS && this.invariants.violation === null) {
       this.requestRecovery()
       await this.tick(0.1)
       if (!this.hasConverged()) continue
-      settledMs = this.nowMs - faultsEndMs
+      convergedMs = this.nowMs - faultsEndMs
       break
     }
-    if (this.rules.violation === null && settledMs === null)
-      this.rules.break(
+    if (this.invariants.violation === null && convergedMs === null)
+      this.invariants.violate(
         `not converged ${CONVERGENCE_TIMEOUT_MS / 1000} seconds after the last fault: ${this.divergence()}`,
       )
-    if (this.rules.violation === null) await this.checkIdle()
-    if (this.rules.violation === null && this.o.calm !== true && this.random.chance(0.3))
+    if (this.invariants.violation === null) await this.checkIdle()
+    if (this.invariants.violation === null && this.o.noFaults !== true && this.random.chance(0.3))
       await this.deleteAndRecreate()
-    const seconds = (this.nowMs - BEGIN_MS) / 1000
-    if (this.rules.violation === null && this.rules.writes > seconds * MAX_WRITES_PER_SECOND)
-      this.rules.break(`${this.rules.writes} writes in ${seconds} seconds: a hot loop`)
+    const seconds = (this.nowMs - START_MS) / 1000
+    if (this.invariants.violation === null && this.invariants.writes > seconds * MAX_WRITES_PER_SECOND)
+      this.invariants.violate(`${this.invariants.writes} writes in ${seconds} seconds: a hot loop`)
     return {
       seed: this.o.seed,
-      violation: this.rules.violation,
-      settledSeconds: settledMs === null ? null : settledMs / 1000,
-      passes: this.passes + this.operator.passes,
-      writes: this.rules.writes,
+      violation: this.invariants.violation,
+      convergedSeconds: convergedMs === null ? null : convergedMs / 1000,
+      reconciles: this.reconciles + this.operator.reconciles,
+      writes: this.invariants.writes,
       crashes: this.crashes,
-      counts: this.rules.counts,
+      counts: this.invariants.counts,
       faults: this.counts,
     }
   }
@@ -189,19 +189,21 @@ export class Simulation {
   private async checkIdle(): Promise<void> {
     // Let late effects of the last fault play out first. An endless loop is caught below.
     for (let quiet = 0, i = 0; quiet < QUIET_TICKS && i < MAX_TICKS; i++) {
-      const before = this.rules.writes
+      const before = this.invariants.writes
       await this.tick(0)
-      quiet = this.rules.writes === before ? quiet + 1 : 0
+      quiet = this.invariants.writes === before ? quiet + 1 : 0
     }
-    const [writes, passes] = [this.rules.writes, this.operator.passes]
+    const [writes, passes] = [this.invariants.writes, this.operator.reconciles]
     const until = this.nowMs + IDLE_MS
     while (this.nowMs < until) await this.tick(0)
-    const wrote = this.rules.writes - writes
-    if (wrote > 0) this.rules.break(`${wrote} writes although nothing has changed`)
-    const passed = this.operator.passes - passes
-    if (passed > maxIdleReconciles(this.hasPerReplicaServices()))
-      this.rules.break(`${passed} passes in ${IDLE_MS / 1000} seconds although nothing has changed`)
-    if (!this.hasConverged()) this.rules.break(`diverged after converging: ${this.divergence()}`)
+    const wrote = this.invariants.writes - writes
+    if (wrote > 0) this.invariants.violate(`${wrote} writes although nothing has changed`)
+    const reconciles = this.operator.reconciles - passes
+    if (reconciles > maxIdleReconciles(this.hasPerReplicaServices()))
+      this.invariants.violate(
+        `${reconciles} reconciles in ${IDLE_MS / 1000} seconds although nothing has changed`,
+      )
+    if (!this.hasConverged()) this.invariants.violate(`diverged after converging: ${this.divergence()}`)
   }
 
   /**
@@ -213,31 +215,31 @@ export class Simulation {
     const before = server.get('TrackerCluster', 'n', 't')!
     const { storage } = before.spec as TrackerClusterSpec
     const claims = server.list('PersistentVolumeClaim').length
-    this.rules.twoOwners = true
+    this.invariants.twoOwners = true
     this.log(`DELETED, retention ${storage?.retention}`)
     server.delete('TrackerCluster', 'n', 't', {})
     const overlap = this.random.chance(0.5)
     const gone = (): boolean =>
       server.get('TrackerCluster', 'n', 't') === null && (overlap || this.kubernetes.pods().length === 0)
-    if (!(await this.until(gone))) return this.rules.break('the resource was deleted, and is not gone')
+    if (!(await this.until(gone))) return this.invariants.violate('the deleted resource still exists')
     const left = server.list('PersistentVolumeClaim').length
     if (storage?.retention === 'Delete') {
-      if (left > 0) this.rules.break(`${left} volumes are left`)
+      if (left > 0) this.invariants.violate(`${left} volumes are left`)
       return
     }
-    if (left !== claims) return this.rules.break(`${left} of ${claims} volumes are left`)
+    if (left !== claims) return this.invariants.violate(`${left} of ${claims} volumes are left`)
     const { id, bootstraps } = { id: group.clusterID, bootstraps: group.bootstraps }
     server.create({ ...before, metadata: { name: 't', namespace: 'n', annotations: {} } })
     this.log('RECREATED')
     if (!(await this.until(() => this.operator.last !== null && this.hasConverged())))
-      this.rules.break(`not converged after recreation: ${this.divergence()}`)
+      this.invariants.violate(`not converged after recreation: ${this.divergence()}`)
     if (group.clusterID !== id || group.bootstraps !== bootstraps)
-      this.rules.break('recreation produced a different cluster')
+      this.invariants.violate('recreation produced a different cluster')
   }
 
   private async until(is: () => boolean): Promise<boolean> {
     const end = this.nowMs + CONVERGENCE_TIMEOUT_MS
-    while (this.nowMs < end && this.rules.violation === null) {
+    while (this.nowMs < end && this.invariants.violation === null) {
       await this.tick(0.1)
       if (is()) return true
     }
@@ -248,8 +250,11 @@ export class Simulation {
     this.nowMs += TICK_MS
     this.kubernetes.tick(this.nowMs)
     this.group.tick(this.nowMs)
-    this.rules.tick()
-    this.rules.addresses(this.kubernetes.pods(), this.nowMs >= this.downUntilMs ? this.operator.last : null)
+    this.invariants.tick()
+    this.invariants.addresses(
+      this.kubernetes.pods(),
+      this.nowMs >= this.downUntilMs ? this.operator.last : null,
+    )
     await this.tickStaleOperator()
     if (this.nowMs < this.downUntilMs) return
     try {
@@ -275,27 +280,27 @@ export class Simulation {
   private crash(where: string): void {
     this.log(`CRASH ${where}`)
     this.crashes++
-    this.passes += this.operator.passes
+    this.reconciles += this.operator.reconciles
     this.downUntilMs = this.nowMs + this.random.between(0, 8000)
     this.faults.crashAfter = this.nextCrash()
-    if (this.o.calm !== true && this.random.chance(0.3))
+    if (this.o.noFaults !== true && this.random.chance(0.3))
       this.staleOperator = {
         operator: this.operator,
         untilMs: this.nowMs + this.random.between(2000, 15_000),
       }
-    this.operator = new Operator(this.surroundings)
+    this.operator = new Operator(this.environment)
   }
 
   // Spec changes and faults
 
   private injectFaults(): void {
-    const seconds = (this.nowMs - BEGIN_MS) / 1000
+    const seconds = (this.nowMs - START_MS) / 1000
     for (const w of this.o.specChanges ?? [])
       if (w.at > seconds - TICK_MS / 1000 && w.at <= seconds)
         this.updateSpec(w.spec ?? {}, w.annotations ?? {})
     for (const h of this.healMs.filter((x) => x.at <= this.nowMs)) h.heal()
     this.healMs = this.healMs.filter((x) => x.at > this.nowMs)
-    if (this.o.calm === true) return
+    if (this.o.noFaults === true) return
     if (this.o.specChanges === undefined && this.random.chance(TICK_MS / 20_000)) this.randomSpecChange()
     if (this.random.chance(TICK_MS / 25_000)) this.drawFault()
     this.requestRecovery()
@@ -342,19 +347,19 @@ export class Simulation {
       ['node lost', () => this.loseNode(nodeOf(pod), random.between(3000, 120_000))],
       ['node lost', () => this.loseNode(nodeOf(pod), random.between(3000, 20_000))],
       ['volume lost', () => this.loseVolume(pod.metadata.name)],
-      ['scaled by hand', () => this.scaleByHand()],
+      ['scaled manually', () => this.scaleManually()],
       ...(random.chance(0.1) ? [['majority lost', () => this.loseMajority()] as [string, () => void]] : []),
     ]
-    const [what, strike] = random.pick(faults)
+    const [what, inject] = random.pick(faults)
     this.log(`FAULT ${what}: ${pod.metadata.name}`)
     this.counts.set(what, (this.counts.get(what) ?? 0) + 1)
-    this.rules.faultMs = this.nowMs
-    strike()
+    this.invariants.faultMs = this.nowMs
+    inject()
   }
 
   private loseNode(node: string, forMs: number): void {
     if (node === '' || !this.kubernetes.nodes.get(node)!.up) return
-    this.kubernetes.lose(node)
+    this.kubernetes.loseNode(node)
     this.healMs.push({
       at: this.nowMs + forMs,
       heal: () => {
@@ -407,7 +412,7 @@ export class Simulation {
     }
   }
 
-  private scaleByHand(): void {
+  private scaleManually(): void {
     const set = this.server.get('StatefulSet', 'n', 't')
     if (set === null) return
     const { replicas } = set.spec as { replicas: number }
@@ -462,8 +467,8 @@ export class Simulation {
     const { replicas = 3, maxVoters = 5, hibernated } = resource.spec as TrackerClusterSpec
     const pods = this.kubernetes.pods()
     const plan = this.operator.last
-    if (plan === null) return 'no pass yet'
-    if (hibernated === true) return pods.length === 0 ? '' : 'pods of a cluster that is to sleep'
+    if (plan === null) return 'no reconcile yet'
+    if (hibernated === true) return pods.length === 0 ? '' : 'a hibernated cluster still has pods'
     if (plan.reason !== 'Reconciled') return `${plan.reason}: ${plan.message}`
     if (pods.length !== replicas) return `${pods.length} pods`
     const set = server.get('StatefulSet', 'n', 't')
@@ -472,15 +477,16 @@ export class Simulation {
       updateRevision: string
       observedGeneration: number
     }
-    if (observedGeneration !== set.metadata.generation) return 'a template that nobody has looked at'
+    if (observedGeneration !== set.metadata.generation)
+      return 'the StatefulSet controller has not observed the template'
     if (pods.some((p) => p.metadata.labels!['controller-revision-hash'] !== revision))
       return 'pods of an older template'
     if (group.members.length !== replicas) return `${group.members.length} members`
     const own = server.list('Service').filter((s) => s.metadata.labels?.[ORDINAL_LABEL] !== undefined)
     if (own.length !== (this.hasPerReplicaServices() ? 2 * replicas : 0))
-      return `${own.length} Services of replicas`
+      return `${own.length} per-replica Services`
     const away = own.find((s) => !s.metadata.name.endsWith(targetOf(s).replace(/^t/, '')))
-    if (away !== undefined) return `${away.metadata.name} leads to ${targetOf(away)}`
+    if (away !== undefined) return `${away.metadata.name} selects ${targetOf(away)}`
     const voters = oddUpTo(Math.min(replicas, maxVoters))
     if (group.voters().length !== voters) return `${group.voters().length} voters`
     if (group.members.some((m) => group.alive(m.id, this.nowMs) === null)) return 'members that are not alive'

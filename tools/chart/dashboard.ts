@@ -4,7 +4,7 @@
 type Query = readonly [expr: string, legend: string]
 type Panel = {
   title: string
-  words: string
+  description: string
   unit: string
   kind: 'timeseries' | 'stat'
   queries: readonly Query[]
@@ -13,15 +13,15 @@ type Panel = {
 const SELECTOR = 'namespace=~"$namespace",skep_cluster=~"$cluster"'
 const rate = (metric: string, labels = ''): string =>
   `rate(${metric}{${SELECTOR}${labels === '' ? '' : `,${labels}`}}[$__rate_interval])`
-const line = (title: string, unit: string, words: string, ...queries: Query[]): Panel => ({
+const line = (title: string, unit: string, description: string, ...queries: Query[]): Panel => ({
   title,
-  words,
+  description,
   unit,
   kind: 'timeseries',
   queries,
 })
-const number = (title: string, unit: string, words: string, ...queries: Query[]): Panel => ({
-  ...line(title, unit, words, ...queries),
+const number = (title: string, unit: string, description: string, ...queries: Query[]): Panel => ({
+  ...line(title, unit, description, ...queries),
   kind: 'stat',
 })
 
@@ -190,7 +190,7 @@ const panelOf = (panel: Panel, id: number, gridPos: object): Record<string, unkn
   id,
   type: panel.kind,
   title: panel.title,
-  description: panel.words,
+  description: panel.description,
   gridPos,
   datasource: SOURCE,
   fieldConfig: { defaults: { unit: panel.unit, min: 0 }, overrides: [] },

@@ -30,13 +30,11 @@ export async function render(
 
 export async function manifests(helm: string, chart: string): Promise<Map<string, string>> {
   const text = await render(helm, chart, [
-    ...[
-      '--namespace',
-      NAMESPACE,
-      '--no-hooks',
-      '--set',
-      `cluster.create=false,image.repository=${PLACEHOLDER_REGISTRY}/skep`,
-    ],
+    '--namespace',
+    NAMESPACE,
+    '--no-hooks',
+    '--set',
+    `cluster.create=false,image.repository=${PLACEHOLDER_REGISTRY}/skep`,
   ])
   const objects = parseAll(text).map(withoutHelm)
   const files = new Map([

@@ -14,7 +14,8 @@ const read = (...path: string[]): string => readFileSync(join(...path), 'utf8')
 
 test('every value has a description, and an undocumented value is rejected', () => {
   const values = readValues(read(CHART, 'values.yaml'))
-  for (const { path, words } of values) assert.match(words, /^[A-Z`a-z].*\.$|kubectl explain/, path.join('.'))
+  for (const { path, description } of values)
+    assert.match(description, /^[A-Z`a-z].*\.$|kubectl explain/, path.join('.'))
   assert.throws(() => readValues('a:\n  # -- Said.\n  b: 1\n  c: 2\n'), /a.c has no description/)
   assert.deepEqual(
     readValues('# -- Whole.\na:\n  b:\n    c: 1\n').map((v) => v.path),

@@ -5,7 +5,11 @@ import { parse } from 'yaml'
 import { VALUE_ALIASES } from '../../operator/api/aliases.ts'
 import type { Schema } from './crd.ts'
 
-export type Value = { readonly path: readonly string[]; readonly words: string; readonly given: unknown }
+export type Value = {
+  readonly path: readonly string[]
+  readonly description: string
+  readonly defaultValue: unknown
+}
 
 /** Additional constraints: enums for strings and ranges for numbers. */
 const CONSTRAINTS: Readonly<Record<string, Schema>> = {
@@ -38,24 +42,25 @@ export function readValues(text: string): Value[] {
   const root = parse(text) as Record<string, unknown>
   const values: Value[] = []
   const above: string[] = []
-  let words: string | null = null
+  let description: string | null = null
   for (const [number, line] of text.split('\n').entries()) {
     const comment = /^\s*# -- (.*)$/.exec(line)
-    if (comment !== null) words = comment[1]!
+    if (comment !== null) description = comment[1]!
     const key = /^( *)([A-Za-z_]\w*):/.exec(line)
     if (key === null || comment !== null) continue
     above.length = key[1]!.length / 2
     above.push(key[2]!)
-    const given = above.reduce<unknown>((at, name) => (at as Record<string, unknown>)?.[name], root)
-    if (words !== null) values.push({ path: [...above], words, given })
-    else if (!isInside(values, above) && !isBranch(given))
+    const defaultValue = above.reduce<unknown>((at, name) => (at as Record<string, unknown>)?.[name], root)
+    if (description !== null) values.push({ path: [...above], description, defaultValue })
+    else if (!isInside(values, above) && !isBranch(defaultValue))
       throw new Error(`values.yaml:${number + 1}: ${above.join('.')} has no description`)
-    words = null
+    description = null
   }
   return values
 }
 
-const isBranch = (given: unknown): boolean => isObject(given) && Object.keys(given).length > 0
+const isBranch = (defaultValue: unknown): boolean =>
+  isObject(defaultValue) && Object.keys(defaultValue).length > 0
 const isObject = (x: unknown): x is Record<string, unknown> =>
   typeof x === 'object' && x !== null && !Array.isArray(x)
 /** True if `path` is nested in a value that is documented as a whole, such as `resources`. */
@@ -71,7 +76,7 @@ export function valuesSchema(text: string, crd: Record<string, unknown>): Schema
   for (const value of readValues(text)) {
     const [first, second] = value.path
     if (first === 'cluster' && !CHART_ONLY_KEYS.includes(second!)) continue
-    put(root, value.path, { description: value.words, ...shapeOf(value) })
+    put(root, value.path, { description: value.description, ...shapeOf(value) })
     for (const [old, now] of Object.entries(VALUE_ALIASES))
       if (now === value.path.join('.'))
         put(root, old.split('.'), { description: `Deprecated: use ${now}.`, ...shapeOf(value) })
@@ -92,15 +97,15 @@ function put(root: Schema, path: readonly string[], schema: Schema): void {
   ;(at.properties as Record<string, Schema>)[path.at(-1)!] = schema
 }
 
-function shapeOf({ path, given }: Value): Schema {
+function shapeOf({ path, defaultValue }: Value): Schema {
   const name = path.join('.')
   const narrower = CONSTRAINTS[name] ?? {}
-  if (Array.isArray(given))
+  if (Array.isArray(defaultValue))
     return { type: 'array', items: { type: OBJECT_LISTS.includes(name) ? 'object' : 'string' } }
-  if (isObject(given))
+  if (isObject(defaultValue))
     return { type: 'object', ...(TEXT_MAPS.test(name) ? { additionalProperties: { type: 'string' } } : {}) }
-  if (typeof given === 'number') return { type: 'integer', ...narrower }
-  return { type: typeof given, ...narrower }
+  if (typeof defaultValue === 'number') return { type: 'integer', ...narrower }
+  return { type: typeof defaultValue, ...narrower }
 }
 
 /** Returns the TrackerCluster spec's properties as JSON Schema. Null is accepted and means unset. */
@@ -151,9 +156,9 @@ function toJsonSchema(schema: Schema): Schema {
 
 /** Returns `text` with the `<!-- values -->` marker replaced by a table of all values. */
 export function readme(values: string, text: string): string {
-  const rows = readValues(values).map(({ path, words, given }) => {
-    const shown = given === null ? '' : `\`${JSON.stringify(given)}\``
-    return `| \`${path.join('.')}\` | ${shown} | ${words.replaceAll('|', '\\|')} |`
+  const rows = readValues(values).map(({ path, description, defaultValue }) => {
+    const shown = defaultValue === null ? '' : `\`${JSON.stringify(defaultValue)}\``
+    return `| \`${path.join('.')}\` | ${shown} | ${description.replaceAll('|', '\\|')} |`
   })
   return text.replace(
     '<!-- values -->',

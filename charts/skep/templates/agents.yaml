@@ -19,7 +19,7 @@ labels:
 {{- fail "cluster.passkeys is required, so agents need agents.clientKeySecret: a Secret whose client.key entry holds the key from `skep ctl keys add agents --json` (docs/kubernetes/agents.md)" }}
 {{- end }}
 {{- /* A user-provided or cert-manager certificate may not cover the Service name, so agents use UDP unless agents.tracker is set. */ -}}
-{{- $https := and (include "skep.httpsOnly" $) (include "skep.ownAuthority" $) (not .tracker) }}
+{{- $https := and (include "skep.httpsOnly" $) (include "skep.caSecret" $) (not .tracker) }}
 # Headless Service that gives each agent a stable DNS name.
 apiVersion: v1
 kind: Service
@@ -171,7 +171,7 @@ spec:
         {{- if $https }}
         - name: ca
           secret:
-            secretName: {{ include "skep.ownAuthority" $ }}
+            secretName: {{ include "skep.caSecret" $ }}
             items:
               - key: ca.crt
                 path: ca.crt

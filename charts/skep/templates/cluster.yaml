@@ -3,27 +3,27 @@ The TrackerCluster. Every value under cluster: that is not a chart setting is co
 that the CRD defaults apply. An empty denyNetworks list is kept, because omitting it would leave the previous list active.
 */ -}}
 {{- define "skep.prune" -}}
-{{- $kept := dict -}}
+{{- $pruned := dict -}}
 {{- range $key, $value := . -}}
 {{- if kindIs "map" $value -}}
 {{- $inner := include "skep.prune" $value | fromYaml -}}
-{{- if $inner -}}{{- $_ := set $kept $key $inner -}}{{- end -}}
+{{- if $inner -}}{{- $_ := set $pruned $key $inner -}}{{- end -}}
 {{- else if kindIs "slice" $value -}}
-{{- if or $value (eq $key "denyNetworks") -}}{{- $_ := set $kept $key $value -}}{{- end -}}
+{{- if or $value (eq $key "denyNetworks") -}}{{- $_ := set $pruned $key $value -}}{{- end -}}
 {{- else if not (or (kindIs "invalid" $value) (and (kindIs "string" $value) (eq $value ""))) -}}
-{{- $_ := set $kept $key $value -}}
+{{- $_ := set $pruned $key $value -}}
 {{- end -}}
 {{- end -}}
-{{- toYaml $kept -}}
+{{- toYaml $pruned -}}
 {{- end -}}
 {{- if .Values.cluster.create }}
 {{- $namespaces := include "skep.namespaces" . }}
 {{- if and $namespaces (not (has .Release.Namespace (splitList "," $namespaces))) }}
 {{- fail (printf "cluster.create: the operator does not watch the namespace %s; add it to operator.namespaces" .Release.Namespace) }}
 {{- end }}
-{{- $given := omit .Values.cluster "create" "name" "labels" "annotations" "deleteFirst" }}
+{{- $values := omit .Values.cluster "create" "name" "labels" "annotations" "deleteFirst" }}
 {{- $image := dict "repository" .Values.image.repository "tag" (.Values.image.tag | default .Chart.AppVersion) "pullPolicy" .Values.image.pullPolicy "pullSecrets" .Values.image.pullSecrets }}
-{{- $spec := include "skep.prune" (mergeOverwrite (dict "image" $image) (deepCopy $given)) | fromYaml }}
+{{- $spec := include "skep.prune" (mergeOverwrite (dict "image" $image) (deepCopy $values)) | fromYaml }}
 {{- /* YAML parses an unquoted on or off as a boolean. */ -}}
 {{- if kindIs "bool" $spec.allowPrivate }}{{ $_ := set $spec "allowPrivate" (ternary "on" "off" $spec.allowPrivate) }}{{ end }}
 {{- range list "passkeys" "tickets" }}

@@ -2,7 +2,7 @@
 {{- if and .Values.cluster.create (not (include "skep.passkeysRequired" .)) }}
 {{- $timeout := .Values.tests.patienceSeconds | default .Values.tests.timeoutSeconds }}
 {{- $https := include "skep.httpsOnly" . }}
-{{- $authority := include "skep.ownAuthority" . }}
+{{- $caSecret := include "skep.caSecret" . }}
 # helm test: announces two peers over UDP and HTTP, and checks that each is returned to the other.
 {{- $cluster := include "skep.cluster" . }}
 {{- $services := .Values.cluster.services }}
@@ -30,12 +30,12 @@ spec:
         - announce
         - --patience={{ $timeout }}
         - udp://{{ $cluster }}-udp.{{ .Release.Namespace }}:{{ $services.udp.port | default 6969 }}
-        {{- if or (not $https) $authority }}
+        {{- if or (not $https) $caSecret }}
         - {{ ternary "https" "http" (ne $https "") }}://{{ $cluster }}-http.{{ .Release.Namespace }}:{{ $services.http.port | default 8168 }}/announce
         {{- end }}
       securityContext:
         {{- include "skep.containerSecurity" . | nindent 8 }}
-      {{- if and $https $authority }}
+      {{- if and $https $caSecret }}
       env:
         - name: NODE_EXTRA_CA_CERTS
           value: /etc/skep-ca/ca.crt
@@ -46,7 +46,7 @@ spec:
   volumes:
     - name: ca
       secret:
-        secretName: {{ $authority }}
+        secretName: {{ $caSecret }}
         items:
           - key: ca.crt
             path: ca.crt
