@@ -8,7 +8,7 @@ type Write = (text: string) => void
 const STANDARD_ERROR: Write = (text) => void process.stderr.write(text)
 
 /** Prints an error message, prefixing each line with the program name. */
-export function complain(text: string, write = STANDARD_ERROR, program = 'skep'): void {
+export function printErrorLines(text: string, write = STANDARD_ERROR, program = 'skep'): void {
   for (const line of text.trimEnd().split('\n')) write(`${program}: ${line}\n`)
 }
 
@@ -19,14 +19,14 @@ export function complain(text: string, write = STANDARD_ERROR, program = 'skep')
 export function reportError(error: unknown, commandName: string, write = STANDARD_ERROR): number {
   if (error instanceof CommanderError && error.exitCode === 0) return OK
   if (error instanceof UsageError) {
-    complain(error.message, write)
+    printErrorLines(error.message, write)
     return error.exitCode
   }
   if (error instanceof CommanderError || isParseArgsError(error)) {
-    complain(`${usageText(error as Error)}; see ${commandName} --help`, write)
+    printErrorLines(`${usageText(error as Error)}; see ${commandName} --help`, write)
     return USAGE
   }
-  complain(error instanceof Error ? (error.stack ?? error.message) : String(error), write)
+  printErrorLines(error instanceof Error ? (error.stack ?? error.message) : String(error), write)
   return INTERNAL
 }
 

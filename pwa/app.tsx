@@ -10,7 +10,7 @@ import { keptFiles } from './state/toast.ts'
 import { Icon } from './components/icon.tsx'
 import { fetchScreen, Lazy } from './components/lazy.tsx'
 import { ToastBar } from './components/toast.tsx'
-import { picked } from './state/selected.ts'
+import { selectedTorrents } from './state/selected.ts'
 import { language, messages } from './state/preferences.ts'
 import {
   agent,
@@ -33,7 +33,7 @@ const loadSettings = async () => (await import('./views/settings.tsx')).Settings
 const loadAllAgents = async () => (await import('./views/all-agents.tsx')).AllAgents
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
 const loadKeptFiles = async () => (await import('./components/kept-files.tsx')).KeptFilesDialog
-const loadSlowDown = async () => (await import('./components/forms/slow-down.tsx')).SlowDown
+const loadSlowDown = async () => (await import('./components/forms/slow-down.tsx')).AlternativeLimitsDialog
 
 /** The alternative limits while the user is asked for their values; otherwise null. */
 const unsetLimits = signal<Settings['alternative'] | null>(null)
@@ -57,9 +57,9 @@ addEventListener('keydown', (event) => {
 export const preloadNextScreen = (): Promise<void> => fetchScreen(loadTorrent)
 
 export function App() {
-  const at = route.value
+  const current = route.value
   const isPaired = linkState.value !== 'refused' && paired.value !== null
-  const isList = at.screen === 'transfers' || at.screen === 'torrent'
+  const isList = current.screen === 'transfers' || current.screen === 'torrent'
   const isSplitView = isWide.value && isPaired && isList && filterCounts.value.all > 0
   return (
     <>
@@ -67,28 +67,28 @@ export function App() {
       {isSplitView ? (
         <main class="pair">
           <div class="scrolls">
-            <Transfers beside={at.screen === 'torrent'} />
+            <Transfers isSplitView={current.screen === 'torrent'} />
           </div>
-          <div class="scrolls" key={at.screen === 'torrent' ? at.infoHash : ''}>
-            {at.screen === 'torrent' ? <Screen at={at} /> : <p class="nothing">{messages.value.chooseOne}</p>}
+          <div class="scrolls" key={current.screen === 'torrent' ? current.infoHash : ''}>
+            {current.screen === 'torrent' ? <Screen route={current} /> : <p class="nothing">{messages.value.selectTorrentHint}</p>}
           </div>
         </main>
       ) : (
-        <main class="scrolls" key={at.screen === 'cluster' ? `${at.part} ${at.one}` : at.screen}>
-          <Main at={at} />
+        <main class="scrolls" key={current.screen === 'cluster' ? `${current.part} ${current.selected}` : current.screen}>
+          <Main route={current} />
         </main>
       )}
       <ToastBar />
       {keptFiles.value && <Lazy load={loadKeptFiles} {...keptFiles.value} />}
       <nav class="places">
         {!isPaired ? null : (
-          <a class="floating" data-here={at.screen === 'transfers' && picked.value === null} href="#/add/">
+          <a class="floating" data-here={current.screen === 'transfers' && selectedTorrents.value === null} href="#/add/">
             <Icon name="add" /> {messages.value.add}
           </a>
         )}
         {NAV_ITEMS.filter((item) => item !== 'cluster' || (agent.value?.cluster && !paired.value?.key)).map(
           (item) => (
-            <a key={item} href={`#/${item}`} aria-current={at.screen === item ? 'page' : undefined}>
+            <a key={item} href={`#/${item}`} aria-current={current.screen === item ? 'page' : undefined}>
               <Icon name={item} /> {messages.value[item]}
             </a>
           ),
@@ -99,17 +99,17 @@ export function App() {
 }
 
 /** Shows the pairing screen or a connecting message until an agent is paired. */
-function Main({ at }: { at: Route }) {
+function Main({ route: current }: { route: Route }) {
   if (linkState.value === 'refused') return <Lazy load={loadPairing} />
-  return paired.value === null ? <p role="status">{messages.value.connecting}</p> : <Screen at={at} />
+  return paired.value === null ? <p role="status">{messages.value.connecting}</p> : <Screen route={current} />
 }
 
-function Screen({ at }: { at: Route }) {
-  switch (at.screen) {
+function Screen({ route: current }: { route: Route }) {
+  switch (current.screen) {
     case 'torrent':
-      return <Lazy key="torrent" load={loadTorrent} infoHash={at.infoHash} tab={at.tab} />
+      return <Lazy key="torrent" load={loadTorrent} infoHash={current.infoHash} tab={current.tab} />
     case 'add':
-      return <Lazy key={`add ${at.given}`} load={loadAdd} given={at.given} />
+      return <Lazy key={`add ${current.prefill}`} load={loadAdd} given={current.prefill} />
     case 'publish':
       return <Lazy key="publish" load={loadPublish} />
     case 'settings':
@@ -125,12 +125,12 @@ function Screen({ at }: { at: Route }) {
 
 function Header() {
   const row = agent.value
-  const w = messages.value
+  const t = messages.value
   const locale = language.value
   return (
     <header>
       {hasSeveralAgents.value && paired.value !== null ? (
-        <a class="brand" href="#/agents" title={w.allAgents}>
+        <a class="brand" href="#/agents" title={t.allAgents}>
           {nameOf(paired.value)}
         </a>
       ) : (
@@ -138,17 +138,17 @@ function Header() {
       )}
       {row === null ? null : (
         <>
-          <span class="speed" title={w.down}>
+          <span class="speed" title={t.down}>
             <Icon name="down" /> {rate(row.downBytesPerSecond, locale)}
           </span>
-          <span class="speed" title={w.up}>
+          <span class="speed" title={t.up}>
             <Icon name="up" /> {rate(row.upBytesPerSecond, locale)}
           </span>
           <button
             type="button"
             class="round"
             aria-pressed={row.alternative}
-            aria-label={w.slower}
+            aria-label={t.useAlternativeLimits}
             onClick={() => void slowDown(!row.alternative)}
           >
             <Icon name="slower" />
@@ -161,10 +161,10 @@ function Header() {
       <p class="state" role="status">
         {linkState.value === 'closed' || staleSince.value !== null ? (
           <>
-            {linkState.value === 'closed' ? w.offline : w.connecting}{' '}
+            {linkState.value === 'closed' ? t.offline : t.connecting}{' '}
             {staleSince.value === null
               ? null
-              : w.asOf(new Date(staleSince.value).toLocaleTimeString(locale, { timeStyle: 'short' }))}
+              : t.lastUpdated(new Date(staleSince.value).toLocaleTimeString(locale, { timeStyle: 'short' }))}
           </>
         ) : null}
       </p>

@@ -88,16 +88,16 @@ const files = (folder: string): Map<string, Buffer> =>
  */
 function reportSizes(built: ReadonlyMap<string, Buffer>): number {
   const first = String(built.get('index.html'))
-  let sum = 0
+  let totalBytes = 0
   for (const [path, content] of built) {
     if (!/\.(js|css)$/.test(path)) continue
     const bytes = gzipSync(content, { level: 9 }).length
     const isFirst = first.includes(path)
-    if (isFirst) sum += bytes
+    if (isFirst) totalBytes += bytes
     console.log(`${String(bytes).padStart(7)} B  ${path}${isFirst ? '  (first load)' : ''}`)
   }
-  console.log(`${String(sum).padStart(7)} B  first load, gzip; the limit is ${MAX_FIRST_LOAD_BYTES}`)
-  return sum
+  console.log(`${String(totalBytes).padStart(7)} B  first load, gzip; the limit is ${MAX_FIRST_LOAD_BYTES}`)
+  return totalBytes
 }
 
 async function check(): Promise<boolean> {

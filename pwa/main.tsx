@@ -2,9 +2,9 @@
 
 import { render } from 'preact'
 import { App, preloadNextScreen } from './app.tsx'
-import { receive } from './state/launch.ts'
+import { handleLaunches } from './state/launch.ts'
 import { openPreferences } from './state/preferences.ts'
-import { begin, isServedByTracker } from './state/store.ts'
+import { start, isServedByTracker } from './state/store.ts'
 import './styles/tokens.css'
 import './styles/frame.css'
 import './styles/transfers.css'
@@ -13,8 +13,8 @@ import './styles/transfers.css'
 const FETCH_NEXT_MS = 500
 
 await openPreferences()
-await begin()
-receive()
+await start()
+handleLaunches()
 render(<App />, document.getElementById('app')!)
 void import('./state/drop-target.ts').then(({ handleDropAndPaste: takeWhatIsHanded }) => takeWhatIsHanded())
 setTimeout(() => void preloadNextScreen().catch(() => {}), FETCH_NEXT_MS)

@@ -1,8 +1,8 @@
 // Formats numbers for English messages.
 
 /** Formats a count with its noun: `1 entry`, `2,000 entries`. */
-export const counted = (n: number | bigint, one: string, many = `${one}s`): string =>
-  `${n.toLocaleString('en')} ${Number(n) === 1 ? one : many}`
+export const counted = (n: number | bigint, singular: string, plural = `${singular}s`): string =>
+  `${n.toLocaleString('en')} ${Number(n) === 1 ? singular : plural}`
 
 /** Rounds to an integer from 100 upward, and to one decimal below that. */
 export const rounded = (n: number): string =>
@@ -11,11 +11,11 @@ export const rounded = (n: number): string =>
 /** Formats a size in binary units with one decimal, such as `1.5 MiB`. */
 export function size(bytes: number | bigint): string {
   const n = Number(bytes)
-  for (const [unit, one] of [
+  for (const [unit, singular] of [
     ['GiB', 1024 ** 3],
     ['MiB', 1024 ** 2],
     ['KiB', 1024],
   ] as const)
-    if (n >= one) return `${(n / one).toFixed(1)} ${unit}`
+    if (n >= singular) return `${(n / singular).toFixed(1)} ${unit}`
   return `${n} B`
 }

@@ -154,8 +154,8 @@ export class ControlConnection implements FeedSubscriber {
     if (command.command !== 'subscribe' || this.isClosed) return
     this.unsubscribe()
     const { feed, dataSaverFeed } = this.options
-    const followed = command.dataSaver ? dataSaverFeed : feed
-    followed.subscribe(this)
+    const selectedFeed = command.dataSaver ? dataSaverFeed : feed
+    selectedFeed.subscribe(this)
   }
 
   private unsubscribe(): void {
@@ -213,7 +213,7 @@ export class ControlConnection implements FeedSubscriber {
     }
   }
 
-  private watch(infoHash: string | null, parts: readonly DetailsPart[], sparing: boolean): void {
+  private watch(infoHash: string | null, parts: readonly DetailsPart[], dataSaver: boolean): void {
     clearInterval(this.watched?.timer)
     this.watched = null
     if (infoHash === null || this.isClosed) return
@@ -230,7 +230,7 @@ export class ControlConnection implements FeedSubscriber {
           this.abort(error, 'watch')
         }
       },
-      sparing ? DATA_SAVER_INTERVAL_MS : WATCH_MS,
+      dataSaver ? DATA_SAVER_INTERVAL_MS : WATCH_MS,
     )
   }
 

@@ -123,16 +123,16 @@ test('closes a connection with a wrong token as unauthorized and runs no command
 
 test('rejects requests with an unknown Host or a foreign Origin', async (t) => {
   const { port } = await open(t)
-  const ask = async (headers: Record<string, string>): Promise<number> =>
+  const statusFor = async (headers: Record<string, string>): Promise<number> =>
     (await get(port, '/livez', headers)).code
-  assert.equal(await ask({}), 200)
-  assert.equal(await ask({ host: `localhost:${port}` }), 200)
-  assert.equal(await ask({ host: `evil.example:${port}` }), 403)
-  assert.equal(await ask({ origin: 'http://evil.example' }), 403)
-  assert.equal(await ask({ origin: 'null' }), 403)
-  assert.equal(await ask({ origin: `http://127.0.0.1:${port}` }), 200)
+  assert.equal(await statusFor({}), 200)
+  assert.equal(await statusFor({ host: `localhost:${port}` }), 200)
+  assert.equal(await statusFor({ host: `evil.example:${port}` }), 403)
+  assert.equal(await statusFor({ origin: 'http://evil.example' }), 403)
+  assert.equal(await statusFor({ origin: 'null' }), 403)
+  assert.equal(await statusFor({ origin: `http://127.0.0.1:${port}` }), 200)
   // Another port on the same machine is a different origin.
-  assert.equal(await ask({ origin: 'http://127.0.0.1:1' }), 403)
+  assert.equal(await statusFor({ origin: 'http://127.0.0.1:1' }), 403)
 })
 
 test('replies by command id for success, failure, a malformed command and an internal error', async (t) => {
@@ -250,7 +250,7 @@ test('with a certificate, redirects remote clients to HTTPS and rejects their pl
 })
 
 /** Sends a command with the given token and returns its result. */
-async function ask<T>(port: number, command: object, token = TOKEN): Promise<T> {
+async function statusFor<T>(port: number, command: object, token = TOKEN): Promise<T> {
   const socket = connect(port, token)
   const next = messageReader(socket)
   await next()
@@ -261,7 +261,7 @@ async function ask<T>(port: number, command: object, token = TOKEN): Promise<T> 
 }
 
 const offered = async (port: number, token = TOKEN): Promise<string> =>
-  (await ask<PairingOffer>(port, { command: 'pair' }, token)).code
+  (await statusFor<PairingOffer>(port, { command: 'pair' }, token)).code
 
 async function redeem(port: number, code: string, more: object = {}): Promise<PairingReply> {
   const body = JSON.stringify({ code, name: 'Phone', ...more })
@@ -279,7 +279,7 @@ test('a pairing code pairs one device once, and the token is not stored', async 
   const phone = (await redeem(port, formatPairingCode(code).toLowerCase())) as { token: string; name: string }
   assert.equal(phone.name, 'Phone')
   assert.deepEqual(await redeem(port, code), { refused: 'used' })
-  const { devices } = await ask<{ devices: DeviceRow[] }>(port, { command: 'devices' }, phone.token)
+  const { devices } = await statusFor<{ devices: DeviceRow[] }>(port, { command: 'devices' }, phone.token)
   assert.deepEqual(
     devices.map(({ name, current, connected: connectionCount }) => ({ name, own: current, connectionCount })),
     [{ name: 'Phone', own: true, connectionCount: true }],
@@ -313,7 +313,7 @@ test('revoking a device immediately ends its connections, media URLs and the dev
   const sockets = [phone, thief].map(({ token }) => connect(port, token))
   await Promise.all(sockets.map((socket) => once(socket, 'open')))
   const closed = Promise.all(sockets.map((socket) => once(socket, 'close')))
-  const { revoked } = await ask<{ revoked: string[] }>(port, { command: 'revoke', device: 'Phone' })
+  const { revoked } = await statusFor<{ revoked: string[] }>(port, { command: 'revoke', device: 'Phone' })
   assert.deepEqual(revoked, ['Phone', 'Phone 2'])
   for (const [{ code }] of await closed) assert.equal(code, CLOSE.unauthorized)
   assert.equal((await get(port, media.path)).code, 403)

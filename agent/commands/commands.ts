@@ -3,7 +3,7 @@
 
 import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { type Command, newCommand } from '@skep/cli/command.ts'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { ADD_COMMANDS } from './add.ts'
@@ -68,7 +68,7 @@ function commandOf(program: Command, subcommand: Subcommand): Command {
 const collect = (value: string, before: readonly string[] = []): readonly string[] => [...before, value]
 
 async function run(subcommand: Subcommand, command: Command, positionals: readonly string[]): Promise<number> {
-  for (const warning of flagWarnings(command)) complain(warning)
+  for (const warning of flagWarnings(command)) printErrorLines(warning)
   const options = command.opts()
   const json = options.json === true
   const print = (text: string): void => void process.stdout.write(`${text}\n`)
@@ -77,10 +77,10 @@ async function run(subcommand: Subcommand, command: Command, positionals: readon
   try {
     link = await connectToAgent(command, process.env)
     const signal = watches ? catchSignals().startupSignal : new AbortController().signal
-    return await subcommand.run({ link, json, options, print, printStatus: complain, signal }, ...positionals)
+    return await subcommand.run({ link, json, options, print, printStatus: printErrorLines, signal }, ...positionals)
   } catch (error) {
     if (!(error instanceof AgentError)) throw error
-    complain(error.message)
+    printErrorLines(error.message)
     return error.exitCode
   } finally {
     link?.close()

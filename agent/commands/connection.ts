@@ -43,7 +43,7 @@ export class AgentClient {
   private readonly socket: WebSocket
   private readonly pending = new Map<number, PendingRequest>()
   private lastId = 0
-  private ended: AgentError | null = null
+  private closeError: AgentError | null = null
   /** The agent's address, as HOST:PORT. */
   readonly address: string
   /** Origin of the agent's HTTP URLs for browsers and media players. */
@@ -66,15 +66,15 @@ export class AgentClient {
 
   /** Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `AgentError`. */
   static async open(address: string, token: string): Promise<AgentClient> {
-    const place = address.replace(SECURE, '')
-    const secure = place !== address
-    const url = `${secure ? 'wss' : 'ws'}://${place}${CONTROL_PATH}`
+    const hostPort = address.replace(SECURE, '')
+    const secure = hostPort !== address
+    const url = `${secure ? 'wss' : 'ws'}://${hostPort}${CONTROL_PATH}`
     const socket = new WebSocket(url, [PROTOCOL, tokenProtocol(token)])
-    const link = new AgentClient(place, secure, socket)
+    const link = new AgentClient(hostPort, secure, socket)
     const timeout = setTimeout(
       () =>
         link.end(
-          new AgentError(`${place} did not respond within ${CONNECT_TIMEOUT_MS / 1000} s`, UNAVAILABLE),
+          new AgentError(`${hostPort} did not respond within ${CONNECT_TIMEOUT_MS / 1000} s`, UNAVAILABLE),
         ),
       CONNECT_TIMEOUT_MS,
     )
@@ -83,8 +83,8 @@ export class AgentClient {
         link.onDisconnect = reject
         link.onMessage = (message) => message.kind === 'welcome' && resolve()
         socket.onmessage = ({ data }) => link.handleMessage(JSON.parse(data as string))
-        socket.onerror = () => link.end(unreachableError(place, secure))
-        socket.onclose = ({ code }) => link.end(closeError(code, place))
+        socket.onerror = () => link.end(unreachableError(hostPort, secure))
+        socket.onclose = ({ code }) => link.end(closeError(code, hostPort))
       })
     } finally {
       clearTimeout(timeout)
@@ -105,7 +105,7 @@ export class AgentClient {
     progress: (share: number) => void = () => {},
   ): Promise<ResultOf<A>> {
     return new Promise((resolve, reject) => {
-      if (this.ended !== null) return reject(this.ended)
+      if (this.closeError !== null) return reject(this.closeError)
       const id = ++this.lastId
       this.pending.set(id, { resolve, reject, progress })
       this.socket.send(JSON.stringify({ ...command, id }))
@@ -130,8 +130,8 @@ export class AgentClient {
   }
 
   private end(error: AgentError): void {
-    if (this.ended !== null) return
-    this.ended = error
+    if (this.closeError !== null) return
+    this.closeError = error
     for (const { reject } of this.pending.values()) reject(error)
     this.pending.clear()
     this.onDisconnect(error)

@@ -103,7 +103,7 @@ function showLimits(context: CommandContext, torrents: readonly TorrentRow[]): v
     return { infoHash, name, downLimit, upLimit }
   })
   if (context.json) printJson(context, limits)
-  else for (const one of limits) context.print(`${sanitizeForTerminal(one.name)}: ${ratesText(one)}`)
+  else for (const torrent of limits) context.print(`${sanitizeForTerminal(torrent.name)}: ${ratesText(torrent)}`)
 }
 
 /** Returns the new slow seeding setting: null to disable it, or undefined if neither option was given. */
@@ -135,7 +135,7 @@ function alternativeOf(
 ): Settings['alternative'] | null {
   if (on !== undefined && on !== 'on' && on !== 'off')
     throw new UsageError(`--alternative ${on}: expected on or off`)
-  if ([down, up, on, schedule].every((one) => one === undefined)) return null
+  if ([down, up, on, schedule].every((torrent) => torrent === undefined)) return null
   const changed = {
     down: down === undefined ? alternative.down : down,
     up: up === undefined ? alternative.up : up,
@@ -165,7 +165,7 @@ export function scheduleOf(text: string): Settings['alternative']['schedule'] {
     throw new UsageError(
       `--schedule ${text}: expected hours such as 08:00-18:00, 22:00-06:00/mon-fri, or off`,
     )
-  return { fromMinute, toMinute, days: [...new Set(chosen.flatMap((one) => one ?? []))] }
+  return { fromMinute, toMinute, days: [...new Set(chosen.flatMap((torrent) => torrent ?? []))] }
 }
 
 function minuteOf(text: string): number | null {

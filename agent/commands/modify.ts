@@ -22,8 +22,8 @@ const TORRENTS = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as con
 const TORRENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
 
 export const MODIFY_COMMANDS: readonly Subcommand[] = [
-  { name: 'pause', summary: 'Pause torrents.', positionals: [TORRENTS], run: each('pause') },
-  { name: 'resume', summary: 'Resume paused torrents.', positionals: [TORRENTS], run: each('resume') },
+  { name: 'pause', summary: 'Pause torrents.', positionals: [TORRENTS], run: torrentsAction('pause') },
+  { name: 'resume', summary: 'Resume paused torrents.', positionals: [TORRENTS], run: torrentsAction('resume') },
   {
     name: 'remove',
     summary: 'Remove torrents. Their files stay unless --data is given.',
@@ -52,7 +52,7 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
       ['--overwrite', 'Repair modified files in place. Default: keep them and continue on a copy.'],
       ['--wait', 'Show progress and exit when all data is verified.'],
     ],
-    run: each('verify'),
+    run: torrentsAction('verify'),
   },
   {
     name: 'move',
@@ -93,7 +93,7 @@ const DONE: { readonly [change in Change]: string } = {
   verify: 'verifying',
 }
 
-function each(command: Change) {
+function torrentsAction(command: Change) {
   return async (context: CommandContext, ...args: string[]): Promise<number> => {
     const { link, json, print, options } = context
     const selected = selectTorrents(args, (await link.request({ command: 'list' })).torrents)

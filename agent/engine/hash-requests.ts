@@ -186,8 +186,8 @@ const keyOf = ({ piecesRoot, baseLayer, index }: HashRequest): string =>
 /** Truncates the first `blocks` leaf hashes to the 20 bytes that the torrent core compares. */
 export function truncateLeafHashes(hashes: Uint8Array, blocks: number): Uint8Array {
   const count = Math.min(blocks, hashes.length / NODE_BYTES)
-  const sums = new Uint8Array(count * BLOCK_HASH_BYTES)
+  const truncated = new Uint8Array(count * BLOCK_HASH_BYTES)
   for (let i = 0; i < count; i++)
-    sums.set(hashes.subarray(i * NODE_BYTES, i * NODE_BYTES + BLOCK_HASH_BYTES), i * BLOCK_HASH_BYTES)
-  return sums
+    truncated.set(hashes.subarray(i * NODE_BYTES, i * NODE_BYTES + BLOCK_HASH_BYTES), i * BLOCK_HASH_BYTES)
+  return truncated
 }

@@ -60,7 +60,7 @@ export class PeerManager {
     this.resources = {
       disk: options.disk,
       connectionManager: this.connectionManager,
-      turns: new SendScheduler(),
+      scheduler: new SendScheduler(),
       down: new Bucket(),
       up: new Bucket(),
       self: {

@@ -26,7 +26,7 @@ export type TorrentLimits = Partial<Pick<Settings, 'uploadSlots' | 'maxConnectio
 export type SwarmResources = {
   readonly disk: Disk
   readonly connectionManager: ConnectionManager
-  readonly turns: SendScheduler
+  readonly scheduler: SendScheduler
   readonly down: Bucket
   readonly up: Bucket
   readonly self: LocalIdentity
@@ -119,13 +119,13 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     const peer = ++this.lastPeer
     const { blockHost: baseDir, piecesCount } = this
     const limiters = this.limitersOf(address)
-    const { turns } = this.resources
+    const { scheduler } = this.resources
     const connection = new PeerConnection(
       peer,
       transport,
       remoteHandshake,
       baseDir,
-      turns,
+      scheduler,
       limiters,
       piecesCount,
     )

@@ -331,7 +331,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
       unchoke: (to) => peer(to)?.sendMessage(MESSAGE.unchoke),
       interested: (to) => peer(to)?.sendMessage(MESSAGE.interested),
       notInterested: (to) => peer(to)?.sendMessage(MESSAGE.notInterested),
-      sendBitfield: (to) => this.greet(peer(to)!),
+      sendBitfield: (to) => this.sendBitfield(peer(to)!),
       have(to, piece, urgent) {
         if (urgent) peer(to)?.sendMessage(MESSAGE.have, piece)
         else peer(to)?.queueMessage(MESSAGE.have, piece)
@@ -370,7 +370,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     from?.close(reason)
   }
 
-  private greet(to: PeerConnection): void {
+  private sendBitfield(to: PeerConnection): void {
     const { have, havePieces } = this.torrent
     const all = havePieces === this.contents.piecesCount
     if (to.handshake.fast && (all || havePieces === 0))
@@ -403,7 +403,7 @@ export async function openRun(options: RunOptions, resources: SwarmResources): P
       run?.onVerified(piece, ok)
       if (ok && run !== null) for (const changed of run.readers) changed()
     },
-    loaded: (piece) => run?.loaded(piece),
+    onLoaded: (piece) => run?.loaded(piece),
     onPieceLost(piece, reason) {
       // A published file is never repaired, so its pieces are not requested.
       if (options.published)
@@ -411,7 +411,7 @@ export async function openRun(options: RunOptions, resources: SwarmResources): P
       handleEvent({ kind: 'lost', piece })
       run?.lost(piece)
     },
-    failed(reason) {
+    onDiskError(reason) {
       options.events.logEvent?.('disk-error', reason)
       handleEvent({ kind: 'disk-failed', reason })
     },
@@ -419,7 +419,7 @@ export async function openRun(options: RunOptions, resources: SwarmResources): P
       options.events.logEvent?.('disk-ready')
       handleEvent({ kind: 'disk-ready' })
     },
-    changed: () => options.events.onFileChanged?.(),
+    onFileChanged: () => options.events.onFileChanged?.(),
     onReadBackDone: () => run?.onReadBackDone(),
     setMaxPartialPieces: (pieces) => handleEvent({ kind: 'buffers', pieces }),
   }

@@ -142,7 +142,7 @@ export class ConnectionManager {
     }
   }
 
-  private connect(party: ConnectableTorrent, candidate: Candidate, encrypted: boolean): void {
+  private connect(target: ConnectableTorrent, candidate: Candidate, encrypted: boolean): void {
     this.halfOpen++
     let timeout: NodeJS.Timeout | undefined
     let timedOut = false
@@ -152,9 +152,9 @@ export class ConnectionManager {
       // If the peer closed the connection, retry once with the other encryption mode.
       const first = encrypted === (this.encryption === 'prefer')
       const retry = closedEarly && !timedOut && first && this.encryption !== 'require'
-      if (retry) this.connect(party, candidate, !encrypted)
+      if (retry) this.connect(target, candidate, !encrypted)
       this.release(tcp)
-      if (!retry) party.unreachable(candidate)
+      if (!retry) target.unreachable(candidate)
     }
     const callbacks: HandshakeCallbacks<ConnectableTorrent> = {
       lookup: (infoHash) => this.lookup(infoHash),
@@ -173,7 +173,7 @@ export class ConnectionManager {
         timedOut = true
         tcp.close()
       }, HANDSHAKE_TIMEOUT_MS)
-      const infoHash = party.infoHashes[0]!
+      const infoHash = target.infoHashes[0]!
       if (!encrypted) new PeerHandshake(tcp, infoHash, callbacks)
       else
         new MseInitiator(tcp, infoHash, this.encryption === 'require', {

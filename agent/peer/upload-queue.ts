@@ -71,14 +71,14 @@ export class UploadQueue {
 
   queuedRequestsOf(piece: number): readonly { readonly begin: number; readonly length: number }[] {
     const found: { begin: number; length: number }[] = []
-    this.queue.each((queuedPiece, begin, length) => queuedPiece !== piece || found.push({ begin, length }) > 0)
+    this.queue.forEach((queuedPiece, begin, length) => queuedPiece !== piece || found.push({ begin, length }) > 0)
     return found
   }
 
   /** Empties the queue, calling `each` for every request. */
-  clear(each: (piece: number, begin: number, length: number) => void): void {
-    this.queue.each((piece, begin, length) => {
-      each(piece, begin, length)
+  clear(visit: (piece: number, begin: number, length: number) => void): void {
+    this.queue.forEach((piece, begin, length) => {
+      visit(piece, begin, length)
       return true
     })
     this.queue.clear()
@@ -140,7 +140,7 @@ export class UploadQueue {
   private readAhead(): void {
     this.loadingPiece = this.queue.piece
     let ahead = 0
-    this.queue.each((piece, begin, length) => {
+    this.queue.forEach((piece, begin, length) => {
       this.source.load(piece, begin, length)
       ahead += length
       return ahead < READ_AHEAD_BYTES

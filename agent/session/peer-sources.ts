@@ -132,7 +132,7 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
     onPeers: (peers) => onPeers('tracker', peers),
     onState() {
       onTrackerChange()
-      for (const one of dhtSubscriptions) one.trackersFail(announced.isFailing())
+      for (const subscription of dhtSubscriptions) subscription.trackersFail(announced.isFailing())
     },
   })
   if (dht !== null && mayUse('dht', isPrivate))
@@ -168,7 +168,7 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
       setLists(retryUrls)
     },
     stop() {
-      for (const one of dhtSubscriptions) one.stop()
+      for (const subscription of dhtSubscriptions) subscription.stop()
       leaveLocal?.()
       leaveClusters?.()
       void announced.stop()

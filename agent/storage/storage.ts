@@ -32,17 +32,17 @@ export type StoreEvents = {
    */
   onVerified(piece: number, ok: boolean, hashes: Uint8Array | null): void
   /** A `load` has finished, so `lend` can be retried. */
-  loaded(piece: number): void
+  onLoaded(piece: number): void
   /** A verified piece is no longer available because its file is corrupt, truncated or unreadable. */
   onPieceLost(piece: number, reason: string): void
   /**
    * Disk access fails, for example because the disk is full, missing or not writable. Pending operations wait
    * until `ready`.
    */
-  failed(reason: string): void
+  onDiskError(reason: string): void
   onDiskReady(): void
   /** Another program has changed or removed `path`. Access to it waits until the store is opened again. */
-  changed(path: string): void
+  onFileChanged(path: string): void
   /** All complete files have been read back and checked. */
   onReadBackDone(): void
   /** Sets the maximum number of pieces that may be downloaded at once. */
@@ -117,7 +117,7 @@ export class Store implements MemoryConsumer {
       hash: verifier.blockHash,
     })
     const unreadable = (piece: number, error: Error): void => this.markLost(piece, error.message)
-    const cacheBackend = { pieceBytes, read, loaded: events.loaded, unreadable }
+    const cacheBackend = { pieceBytes, read, loaded: events.onLoaded, unreadable }
     this.readCache = new ReadCache(disk.slab, cacheBackend, this.pieceLengthBytes)
     for (const [piece, blocks] of found.partial) this.pieceBuffers.resume(piece, blocks)
     const readBackOptions = {
@@ -127,7 +127,7 @@ export class Store implements MemoryConsumer {
       all: disk.recheckAll,
       onHashFailure: (piece: number) =>
         this.markLost(piece, 'the data read back differs from the data written'),
-      onFileChanged: events.changed,
+      onFileChanged: events.onFileChanged,
       onDone: () => {
         this.scheduleSave(SAVE_COMPLETE_MS)
         events.onReadBackDone()
@@ -234,7 +234,7 @@ export class Store implements MemoryConsumer {
   /** Checks up to `limit` files for changes by other programs. See `FileGuard.scan` for the result. */
   async scan(limit: number): Promise<number> {
     const { checked, changed } = await this.files.guard.scan(limit)
-    if (changed !== null && !this.closing.signal.aborted) this.events.changed(changed)
+    if (changed !== null && !this.closing.signal.aborted) this.events.onFileChanged(changed)
     return checked
   }
 
@@ -321,8 +321,8 @@ export class Store implements MemoryConsumer {
         )
         if (error === null) return
         if (!(await shouldWait(error))) throw error
-        if (error instanceof FileChangedError && !this.closing.signal.aborted) this.events.changed(error.path)
-        if (!waiting && this.retrying++ === 0) this.events.failed(describe(error))
+        if (error instanceof FileChangedError && !this.closing.signal.aborted) this.events.onFileChanged(error.path)
+        if (!waiting && this.retrying++ === 0) this.events.onDiskError(describe(error))
         waiting = true
         if (!(await pause(RETRY_MS, this.closing.signal)))
           throw new Closed('the torrent was closed during a disk error')

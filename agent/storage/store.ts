@@ -87,7 +87,7 @@ async function openIdle({ layout, ledger, disk, verifier }: TorrentData, events:
     extra: null,
     verifier,
   }
-  events.failed('waiting for peers to send the piece hashes that are needed to check the existing files')
+  events.onDiskError('waiting for peers to send the piece hashes that are needed to check the existing files')
   return new Store(new Folder(layout, disk, guard), found, disk, events, null)
 }
 

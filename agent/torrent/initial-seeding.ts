@@ -18,7 +18,7 @@ export function suggestFirst(t: Torrent, peer: Peer, effects: Effects): void {
   if (!t.seeding || !peer.fast || peer.bitfield === null) return
   const { piecesCount } = t.contents
   const next = t.initialSeeding === null ? Math.floor(t.random() * piecesCount) : 0
-  t.initialSeeding ??= { given: new Uint8Array(bytesOfBits(piecesCount)), left: piecesCount, next }
+  t.initialSeeding ??= { distributed: new Uint8Array(bytesOfBits(piecesCount)), left: piecesCount, next }
   for (let i = 0; i < SUGGESTED; i++) suggestOne(t, t.initialSeeding, peer, effects)
 }
 
@@ -31,8 +31,8 @@ export function recordUpload(t: Torrent, peer: Peer, piece: number, effects: Eff
 }
 
 function markDistributed(state: Spread, piece: number): void {
-  if (hasBit(state.given, piece)) return
-  setBit(state.given, piece)
+  if (hasBit(state.distributed, piece)) return
+  setBit(state.distributed, piece)
   state.left--
 }
 
@@ -40,7 +40,7 @@ function suggestOne(t: Torrent, state: Spread, peer: Peer, effects: Effects): vo
   for (let scanned = 0; scanned < MAX_SCAN && state.left > 0; scanned++) {
     const piece = state.next
     state.next = (piece + 1) % t.contents.piecesCount
-    if (hasBit(state.given, piece)) continue
+    if (hasBit(state.distributed, piece)) continue
     if (isDistributed(t, piece)) markDistributed(state, piece)
     else {
       effects.suggest(peer.number, piece)

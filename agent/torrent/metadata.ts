@@ -95,7 +95,7 @@ export function stepMetadata(
   else if ('peer' in event) {
     const peer = state.peers.get(event.peer)
     if (peer !== undefined) onPeerEvent(state, peer, event, effects)
-  } else if (event.kind === 'found') for (const one of event.peers) state.candidates.add(one, event.source)
+  } else if (event.kind === 'found') for (const candidate of event.peers) state.candidates.add(candidate, event.source)
   else if (event.kind === 'unreachable') state.candidates.unreachable(event.address, event.port, nowMs)
   if (event.kind === 'tick') for (const peer of state.peers.values()) checkTimeout(state, peer)
   startTransfers(state, effects)
@@ -134,7 +134,7 @@ function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effe
       peer.extendedHandshake = { ...event }
       break
     case 'pex':
-      for (const one of event.added) state.candidates.add(one, 'pex', one.seeder, event.peer)
+      for (const candidate of event.added) state.candidates.add(candidate, 'pex', candidate.seeder, event.peer)
       break
     case 'choke':
     case 'unchoke':

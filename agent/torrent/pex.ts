@@ -62,8 +62,8 @@ export function onPex(t: Torrent, peer: Peer, added: readonly PexPeer[], effects
     return
   }
   peer.lastPexMs = t.nowMs
-  for (const one of added.slice(0, MAX_PEERS_PER_MESSAGE))
-    t.candidates.add(one, 'pex', one.seeder, peer.number)
+  for (const candidate of added.slice(0, MAX_PEERS_PER_MESSAGE))
+    t.candidates.add(candidate, 'pex', candidate.seeder, peer.number)
   dial(t, effects)
 }
 

@@ -32,7 +32,7 @@ export function ban(t: Torrent, peer: Peer, reason: string, effects: Effects): v
 }
 
 /** A peer is banned for wrong bytes. A web seed only loses the piece: its other files are usually intact. */
-function punish(t: Torrent, peer: Peer, piece: number, reason: string, effects: Effects): void {
+function banPeer(t: Torrent, peer: Peer, piece: number, reason: string, effects: Effects): void {
   if (peer.webSeed) {
     removePeerPiece(t, peer, piece)
     effects.onCorruptPiece?.(peer.number, piece)
@@ -51,7 +51,7 @@ export function onHashFailure(
   const senders = new Set(partial.receivedFrom.subarray(0, partial.blocks))
   const peers = [...senders].map((number) => t.peers.get(number)).filter((peer) => peer !== undefined)
   if (senders.size === 1) {
-    for (const peer of peers) punish(t, peer, partial.piece, 'sent a corrupt piece', effects)
+    for (const peer of peers) banPeer(t, peer, partial.piece, 'sent a corrupt piece', effects)
     return
   }
   for (const peer of peers) peer.onParole = true
@@ -87,16 +87,16 @@ export function onHashSuccess(
 export function banCorruptSenders(t: Torrent, piece: number, hashes: Uint8Array, effects: Effects): void {
   const corruptSenders = new Map<PeerNumber, string>()
   const known = hashes.length / HASH_BYTES
-  for (const one of t.hashFailures) {
-    if (one.piece !== piece) continue
-    for (let block = 0; block < Math.min(known, one.senders.length); block++)
-      if (!sameHash(one.hashes, hashes, block))
-        corruptSenders.set(one.senders[block]!, one.addresses.get(one.senders[block]!) ?? '')
+  for (const failure of t.hashFailures) {
+    if (failure.piece !== piece) continue
+    for (let block = 0; block < Math.min(known, failure.senders.length); block++)
+      if (!sameHash(failure.hashes, hashes, block))
+        corruptSenders.set(failure.senders[block]!, failure.addresses.get(failure.senders[block]!) ?? '')
   }
-  t.hashFailures = t.hashFailures.filter((one) => one.piece !== piece)
+  t.hashFailures = t.hashFailures.filter((failure) => failure.piece !== piece)
   for (const [number, address] of corruptSenders) {
     const peer = t.peers.get(number)
-    if (peer !== undefined) punish(t, peer, piece, 'sent a corrupt block', effects)
+    if (peer !== undefined) banPeer(t, peer, piece, 'sent a corrupt block', effects)
     else if (address !== '') t.candidates.ban(address)
   }
 }

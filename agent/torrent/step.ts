@@ -91,7 +91,7 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       dial(t, effects)
       break
     case 'found':
-      for (const one of event.peers) t.candidates.add(one, event.source)
+      for (const candidate of event.peers) t.candidates.add(candidate, event.source)
       dial(t, effects)
       break
     case 'unreachable':

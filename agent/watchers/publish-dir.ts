@@ -84,7 +84,7 @@ export async function publishFolder(options: PublishOptions): Promise<void> {
       seen = await scanDirectory(folder, seen)
       delayMs = Math.max(SCAN_INTERVAL_MS, SCAN_PAUSE_FACTOR * (performance.now() - startMs))
       await removeStale(options, seen)
-      for (const [path, one] of seen) if (!signal.aborted) await publishIfStable(options, path, one)
+      for (const [path, entry] of seen) if (!signal.aborted) await publishIfStable(options, path, entry)
     } catch (error) {
       // The directory may be temporarily missing, as with a disconnected disk. Retry at the next scan.
       log.debug({ folder, reason: (error as Error).message }, 'cannot scan the publish directory')
@@ -139,17 +139,17 @@ async function removeStale(options: PublishOptions, seen: ReadonlyMap<string, Sc
   }
 }
 
-async function publishIfStable(options: PublishOptions, path: string, one: ScannedEntry): Promise<void> {
-  const { look: fingerprint, scans } = one
-  if (one.isHandled || scans % RETRY_AFTER_SCANS !== 1) return
+async function publishIfStable(options: PublishOptions, path: string, entry: ScannedEntry): Promise<void> {
+  const { look: fingerprint, scans } = entry
+  if (entry.isHandled || scans % RETRY_AFTER_SCANS !== 1) return
   if (options.torrents().some((torrent) => pathsOf(torrent).some((torrentPath) => isWithin(torrentPath, path)))) return
   try {
     if (fingerprint instanceof Error) throw fingerprint
     options.log.info(
-      { path, magnet: await options.publish({ path, look: fingerprint }, one.hybridHash) },
+      { path, magnet: await options.publish({ path, look: fingerprint }, entry.hybridHash) },
       'published from the publish directory',
     )
-    one.isHandled = true
+    entry.isHandled = true
   } catch (error) {
     if (scans === 1 && !options.signal.aborted)
       options.log.warn({ path, reason: (error as Error).message }, 'cannot publish')

@@ -62,8 +62,8 @@ type Row = { flag: string; description: string; choices: readonly string[]; path
 const rows = <C>({ table }: Program<C>): Row[] => [
   ...keysOf(table).map((key) => {
     const { flag, type, description } = optionOf(table, key)
-    const note = `${description} ${type.limits}; default ${defaultText(table, key)}`
-    return { flag, description: note, choices: type.choices ?? [], path: type.path === true, valueOptional: type.valueOptional === true }
+    const summary = `${description} ${type.limits}; default ${defaultText(table, key)}`
+    return { flag, description: summary, choices: type.choices ?? [], path: type.path === true, valueOptional: type.valueOptional === true }
   }),
   { flag: 'config', description: 'read options from a YAML or JSON file', choices: [], path: true, valueOptional: false },
   { flag: 'print-config', description: 'print all options and exit', choices: [], path: false, valueOptional: true },

@@ -7,7 +7,7 @@ import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setFlagsFromString } from 'node:v8'
 import { type Command, Flag, newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
-import { complain, parseOr } from '@skep/cli/errors.ts'
+import { printErrorLines, parseOr } from '@skep/cli/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import type { LoadSettings } from './load.ts'
 import { infoHashText } from './peers.ts'
@@ -135,7 +135,7 @@ export async function benchBridge(args: string[]): Promise<number> {
     await bridge.close()
     return OK
   } catch (error) {
-    complain(`the bridge does not open: ${(error as Error).message}`)
+    printErrorLines(`the bridge does not open: ${(error as Error).message}`)
     return UNAVAILABLE
   }
 }

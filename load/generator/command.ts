@@ -3,7 +3,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { type Command, Flag, InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { complain, parseOr } from '@skep/cli/errors.ts'
+import { printErrorLines, parseOr } from '@skep/cli/errors.ts'
 import { FAILURE, OK, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { residentBytes } from '../stats/process-cost.ts'
 import { fixed, short, table } from '../stats/table.ts'
@@ -149,7 +149,7 @@ export async function benchUdp(args: string[]): Promise<number> {
     return report.measured.faults === 0 && (report.preload?.missing ?? 0) === 0 ? OK : FAILURE
   } catch (error) {
     if (!(error instanceof TargetError)) throw error
-    complain(error.message)
+    printErrorLines(error.message)
     return error instanceof NoResponseError ? UNAVAILABLE : USAGE
   }
 }

@@ -7,7 +7,7 @@ import { mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } f
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 
 const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
@@ -137,6 +137,6 @@ const writeTerminationMessage = (text: string): void => {
 }
 
 const usage = (command: string, text: string): number => {
-  complain(`operator ${command}: ${text}`)
+  printErrorLines(`operator ${command}: ${text}`)
   return USAGE
 }

@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { ApiError, NOT_FOUND } from '../api/clients.ts'
 import { GROUP, type TrackerCluster } from '../api/types.ts'
@@ -34,7 +34,7 @@ const defaultDependencies = (): HookDependencies => ({
 export async function crdsCommand(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { folder: { type: 'string' } } })
   if (values.folder === undefined) {
-    complain('operator crds requires --folder')
+    printErrorLines('operator crds requires --folder')
     return USAGE
   }
   const { folder } = values
@@ -95,7 +95,7 @@ const established = (definition: unknown): boolean =>
 export async function deleteClusterCommand(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { namespace: { type: 'string' }, name: { type: 'string' } } })
   if (values.namespace === undefined || values.name === undefined) {
-    complain('operator delete-cluster requires --namespace and --name')
+    printErrorLines('operator delete-cluster requires --namespace and --name')
     return USAGE
   }
   return await deleteCluster(values.namespace, values.name, defaultDependencies())

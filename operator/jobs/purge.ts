@@ -4,7 +4,7 @@
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 
 /** Entries that belong to the file system. */
 const PRESERVED = ['lost+found']
@@ -13,7 +13,7 @@ export async function purgeRun(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { 'data-dir': { type: 'string' } } })
   const folder = values['data-dir']
   if (folder === undefined) {
-    complain('operator purge-run requires --data-dir')
+    printErrorLines('operator purge-run requires --data-dir')
     return 64
   }
   for (const name of readdirSync(folder))

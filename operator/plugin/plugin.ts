@@ -6,7 +6,7 @@
 import '@skep/cli/process-setup.ts'
 import { execFile } from 'node:child_process'
 import { parseArgs } from 'node:util'
-import { complain, usageText } from '@skep/cli/errors.ts'
+import { printErrorLines, usageText } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import type { KubeObject } from '../api/clients.ts'
 import { identity } from '../api/labels.ts'
@@ -85,7 +85,7 @@ export async function plugin(args: readonly string[], dependencies: PluginDepend
   try {
     return await command({ ...dependencies, kubectl, json: values.json === true, args: operands })
   } catch (error) {
-    complain((error as Error).message.trim(), dependencies.err, PROGRAM_NAME)
+    printErrorLines((error as Error).message.trim(), dependencies.err, PROGRAM_NAME)
     return FAILURE
   }
 }
@@ -93,7 +93,7 @@ export async function plugin(args: readonly string[], dependencies: PluginDepend
 const PROGRAM_NAME = 'kubectl skep'
 
 function usageError({ err }: PluginDependencies, text: string): number {
-  complain(`${text}; see ${PROGRAM_NAME} --help`, err, PROGRAM_NAME)
+  printErrorLines(`${text}; see ${PROGRAM_NAME} --help`, err, PROGRAM_NAME)
   return USAGE
 }
 
@@ -133,7 +133,7 @@ async function events(call: Call): Promise<number> {
   const lists = await Promise.allSettled([kubeEvents(call, cluster), raftEvents(call, cluster)])
   for (const list of lists)
     if (list.status === 'fulfilled') entries.push(...list.value)
-    else complain((list.reason as Error).message.trim(), call.err, PROGRAM_NAME)
+    else printErrorLines((list.reason as Error).message.trim(), call.err, PROGRAM_NAME)
   entries.sort((a, b) => Date.parse(a.at) - Date.parse(b.at))
   if (call.json) call.out(entries.map((t) => `${JSON.stringify(t)}\n`).join(''))
   else call.out(eventLines(entries))

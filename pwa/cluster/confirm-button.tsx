@@ -12,10 +12,10 @@ type Props = {
   readonly text: string
   /** Extra controls shown in the dialog. */
   readonly children?: ComponentChildren
-  readonly act: () => void
+  readonly onConfirm: () => void
 }
 
-export function ConfirmButton({ icon, name, question, text, children, act }: Props) {
+export function ConfirmButton({ icon, name, question, text, children, onConfirm }: Props) {
   const dialog = useRef<HTMLDialogElement>(null)
   return (
     <>
@@ -29,7 +29,7 @@ export function ConfirmButton({ icon, name, question, text, children, act }: Pro
           {children}
           <div class="actions">
             <button type="submit">{messages.value.cancel}</button>
-            <button type="submit" class="danger" onClick={act}>
+            <button type="submit" class="danger" onClick={onConfirm}>
               {name}
             </button>
           </div>

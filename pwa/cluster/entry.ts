@@ -8,7 +8,7 @@ import { paired, route } from '../state/store.ts'
 /** Updates the route. Any route outside the cluster screens falls back to the replica list. */
 const updateRoute = (): void => {
   const at = routeOf(location.hash)
-  route.value = at.screen === 'cluster' ? at : { screen: 'cluster', part: 'replicas', one: '' }
+  route.value = at.screen === 'cluster' ? at : { screen: 'cluster', part: 'replicas', selected: '' }
 }
 
 export async function openCluster(): Promise<void> {
@@ -18,7 +18,7 @@ export async function openCluster(): Promise<void> {
 }
 
 export async function enterCluster(token: string): Promise<void> {
-  const own = { id: 'own', name: '', token }
-  paired.value = own
-  await write('agents', own.id, own)
+  const credentials = { id: 'own', name: '', token }
+  paired.value = credentials
+  await write('agents', credentials.id, credentials)
 }

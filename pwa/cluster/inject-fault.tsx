@@ -26,26 +26,26 @@ const SECONDS = [10, 30, 60, 300] as const
 export function InjectFault({ name }: { name: string }) {
   const [kind, setKind] = useState<Fault>('cut')
   const [seconds, setSeconds] = useState(30)
-  const w = clusterMessages.value
-  const act = (): void => {
+  const t = clusterMessages.value
+  const inject = (): void => {
     const fault = { ...FAULTS[kind], durationMs: seconds * 1000 }
     const others = instances.value.filter((each) => each.name !== name)
     const all =
       'own' in fault
         ? [call('InjectFault', fault, name)]
         : others.map((each) => call('InjectFault', { ...fault, member: each.name }, name))
-    reportOutcome(Promise.all(all), w.failed(name))
+    reportOutcome(Promise.all(all), t.failed(name))
   }
   return (
-    <ConfirmButton icon="trouble" name={w.fail} question={w.failQuestion(name)} text={w.failText} act={act}>
+    <ConfirmButton icon="trouble" name={t.injectFault} question={t.injectFaultQuestion(name)} text={t.injectFaultText} onConfirm={inject}>
       {KINDS.map((each) => (
         <label key={each} class="switch">
           <input type="radio" name="fault" checked={each === kind} onChange={() => setKind(each)} />
-          {w.faults[each]}
+          {t.faults[each]}
         </label>
       ))}
       <label class="field">
-        {w.heals}
+        {t.duration}
         <select value={seconds} onChange={({ currentTarget }) => setSeconds(Number(currentTarget.value))}>
           {SECONDS.map((each) => (
             <option key={each} value={each}>

@@ -11,7 +11,7 @@ import { language } from '../state/preferences.ts'
 import { clusterMessages, number } from './state/language.ts'
 import { events, instances, samples } from './state/watch.ts'
 
-const LINES = ['announces', 'answerMs', 'lag'] as const
+const LINES = ['announces', 'responseMs', 'lag'] as const
 type Line = (typeof LINES)[number]
 const DIGITS = { announces: 1, answerMs: 1, lag: 0 } as const
 const HEIGHT = 140
@@ -24,23 +24,23 @@ const STEPS = [1, 2, 5]
 const MIN_SPAN_MS = 60_000
 
 export function Plots() {
-  const w = clusterMessages.value
+  const t = clusterMessages.value
   const eventLogs = [...events.value.values()]
   const marks = marksOf(mergeLeaderTerms(eventLogs.map(leaderTermsOf)), eventLogs[0] ?? [])
   return (
     <section class="plots" aria-labelledby="plots">
-      <h2 id="plots">{w.plots}</h2>
+      <h2 id="plots">{t.plots}</h2>
       {LINES.map((line) => (
         <figure key={line}>
           <figcaption>
-            <span>{w.lines[line]}</span>
-            {instances.value.map(({ name, number: called }) => (
-              <span key={name} class={`now of${called % 4}`}>
+            <span>{t.plotTitles[line]}</span>
+            {instances.value.map(({ name, number: replicaNumber }) => (
+              <span key={name} class={`now of${replicaNumber % 4}`}>
                 {name} <b>{latest(name, line)}</b>
               </span>
             ))}
           </figcaption>
-          <Plot line={line} marks={marks} names={instances.value} />
+          <Plot line={line} marks={marks} replicas={instances.value} />
         </figure>
       ))}
     </section>
@@ -52,14 +52,14 @@ function latest(name: string, line: Line): string {
   return value === null ? '–' : number(value, DIGITS[line])
 }
 
-type Props = { readonly line: Line; readonly marks: readonly Mark[]; readonly names: readonly Instance[] }
+type Props = { readonly line: Line; readonly marks: readonly Mark[]; readonly replicas: readonly Instance[] }
 
-function Plot({ line, marks, names }: Props) {
+function Plot({ line, marks, replicas }: Props) {
   const container = useRef<HTMLDivElement>(null)
   const plot = useRef<uPlot | null>(null)
   const marked = useRef(marks)
   marked.current = marks
-  const lines = names.map(({ name, number: called }) => `${name}/${called % 4}`).join()
+  const lines = replicas.map(({ name, number: replicaNumber }) => `${name}/${replicaNumber % 4}`).join()
   useEffect(() => {
     const at = container.current!
     const chart = new uPlot(
@@ -78,7 +78,7 @@ function Plot({ line, marks, names }: Props) {
   const all = samples.value
   useEffect(() => {
     const column = (name: string) => all.map(({ points }) => valueIn(points.get(name), line))
-    plot.current?.setData([all.map(({ atMs }) => atMs / 1000), ...names.map(({ name }) => column(name))])
+    plot.current?.setData([all.map(({ atMs }) => atMs / 1000), ...replicas.map(({ name }) => column(name))])
   })
   return <div ref={container} aria-hidden="true" />
 }
@@ -87,7 +87,7 @@ const valueIn = (point: Point | undefined, line: Line): number | null => point?.
 
 /** Returns the uPlot options. Colors are read from CSS at draw time, so they follow the theme. */
 function optionsOf(at: HTMLElement, lines: readonly string[], marks: () => readonly Mark[]): uPlot.Options {
-  const colour = (name: string) => () => getComputedStyle(at).getPropertyValue(name)
+  const color = (name: string) => () => getComputedStyle(at).getPropertyValue(name)
   const axis = { stroke: () => getComputedStyle(at).color, ticks: { show: false }, font: '12px system-ui' }
   const grid = { stroke: () => getComputedStyle(at).borderTopColor, width: 1 }
   const clock = (seconds: number) => new Date(seconds * 1000).toLocaleTimeString(language.value, CLOCK)
@@ -112,19 +112,19 @@ function optionsOf(at: HTMLElement, lines: readonly string[], marks: () => reado
     series: [
       {},
       ...lines.map((each) => ({
-        stroke: colour(`--of${each.split('/')[1]}`),
+        stroke: color(`--of${each.split('/')[1]}`),
         width: 2,
         points: { show: false },
       })),
     ],
-    hooks: { drawClear: [(plot) => shade(plot, marks(), colour('--mark')())] },
+    hooks: { drawClear: [(plot) => shade(plot, marks(), color('--mark')())] },
   }
 }
 
-function shade(plot: uPlot, marks: readonly Mark[], colour: string): void {
+function shade(plot: uPlot, marks: readonly Mark[], color: string): void {
   const { ctx, bbox } = plot
   ctx.save()
-  ctx.fillStyle = colour
+  ctx.fillStyle = color
   for (const { fromMs, toMs } of marks) {
     const [from, to] = [fromMs, toMs].map((ms) => plot.valToPos(ms / 1000, 'x', true)) as [number, number]
     const left = Math.max(from, bbox.left)

@@ -13,13 +13,13 @@ import { ConfirmButton } from './confirm-button.tsx'
 import { instances } from './state/watch.ts'
 
 export function Replica({ name }: { name: string }) {
-  const w = clusterMessages.value
-  const now = instances.value.find((each) => each.name === name)
+  const t = clusterMessages.value
+  const current = instances.value.find((each) => each.name === name)
   /** The last successful status, so that one missed poll does not unmount a form that is being edited. */
   const lastKnown = useRef<Instance | undefined>(undefined)
-  if (now?.status) lastKnown.current = now
-  const one = lastKnown.current
-  const status = one?.status ?? null
+  if (current?.status) lastKnown.current = current
+  const instance = lastKnown.current
+  const status = instance?.status ?? null
   return (
     <article class="cluster replica" aria-labelledby="title">
       <div class="top">
@@ -30,45 +30,45 @@ export function Replica({ name }: { name: string }) {
           <bdi>{name}</bdi>
         </h1>
       </div>
-      <p class="facts" role="status" aria-busy={now === undefined}>
-        {now === undefined ? messages.value.connecting : w.roles[now.role]}
+      <p class="facts" role="status" aria-busy={current === undefined}>
+        {current === undefined ? messages.value.connecting : t.roles[current.role]}
       </p>
-      {[one?.role === 'stopped' ? '' : (status?.notReady ?? ''), ...(status?.warnings ?? [])]
+      {[instance?.role === 'stopped' ? '' : (status?.notReady ?? ''), ...(status?.warnings ?? [])]
         .filter((text) => text !== '')
         .map((text) => (
           <p key={text} class="note">
             {text}
           </p>
         ))}
-      {status !== null && one?.role === 'stopped' ? (
+      {status !== null && instance?.role === 'stopped' ? (
         <>
           <div class="actions">
             <button
               type="button"
               class="main"
-              onClick={() => reportOutcome(call('Start', {}, name), w.started(name))}
+              onClick={() => reportOutcome(call('Start', {}, name), t.started(name))}
             >
-              <Icon name="resume" /> {w.start}
+              <Icon name="resume" /> {t.start}
             </button>
           </div>
-          <h2>{w.configuration}</h2>
-          <Setup name={name} number={one.number} />
+          <h2>{t.configuration}</h2>
+          <Setup name={name} number={instance.number} />
         </>
-      ) : status === null || one?.role === 'starting' ? null : (
+      ) : status === null || instance?.role === 'starting' ? null : (
         <>
           <div class="actions">
-            {one?.role === 'leader' && instances.value.length > 1 ? (
+            {instance?.role === 'leader' && instances.value.length > 1 ? (
               <button
                 type="button"
-                onClick={() => reportOutcome(call('TransferLeadership', {}, name), w.handedOverNow(name))}
+                onClick={() => reportOutcome(call('TransferLeadership', {}, name), t.leadershipTransferred(name))}
               >
-                <Icon name="share" /> {w.handOver}
+                <Icon name="share" /> {t.transferLeadership}
               </button>
             ) : null}
             <InjectFault name={name} />
             <Stop name={name} />
           </div>
-          <h2>{w.configuration}</h2>
+          <h2>{t.configuration}</h2>
           <Configuration name={name} />
         </>
       )}
@@ -77,15 +77,15 @@ export function Replica({ name }: { name: string }) {
 }
 
 function Stop({ name }: { name: string }) {
-  const w = clusterMessages.value
+  const t = clusterMessages.value
   const [keepControl, setKeepControl] = useState(true)
   return (
     <ConfirmButton
       icon="pause"
-      name={w.stop}
-      question={w.stopQuestion(name)}
-      text={w.stopText}
-      act={() => reportOutcome(call('Stop', { keepControl }, name), w.stopped(name))}
+      name={t.stop}
+      question={t.stopQuestion(name)}
+      text={t.stopText}
+      onConfirm={() => reportOutcome(call('Stop', { keepControl }, name), t.stopped(name))}
     >
       {[true, false].map((each) => (
         <label key={String(each)} class="switch">
@@ -95,7 +95,7 @@ function Stop({ name }: { name: string }) {
             checked={each === keepControl}
             onChange={() => setKeepControl(each)}
           />
-          {each ? w.stopStay : w.stopEnd}
+          {each ? t.stopToStandby : t.stopAndExit}
         </label>
       ))}
     </ConfirmButton>
@@ -103,23 +103,23 @@ function Stop({ name }: { name: string }) {
 }
 
 function Configuration({ name }: { name: string }) {
-  const w = clusterMessages.value
-  const one = instances.value.find((each) => each.name === name)
-  const status = one?.status
-  if (!one || !status) return null
+  const t = clusterMessages.value
+  const instance = instances.value.find((each) => each.name === name)
+  const status = instance?.status
+  if (!instance || !status) return null
   const locale = language.value
   const rows: readonly (readonly [string, string])[] = [
-    [w.number, String(one.number)],
-    [w.addresses, (status.hosts ?? []).join(', ')],
-    [w.udpPort, String(status.udpPort ?? '–')],
-    [w.httpPort, String(status.httpPort ?? '–')],
-    [w.uptime, duration(status.uptimeSeconds ?? 0)],
-    [messages.value.version, one.version],
-    [w.torrents, number(Number(status.table?.torrents ?? 0))],
-    [w.peers, number(Number(status.table?.peers ?? 0))],
-    [w.freeSpace, bytes(Number(status.disk?.freeBytes ?? 0), locale)],
-    ['ID', one.id],
-    [w.clusterId, status.raft?.clusterId ?? ''],
+    [t.id, String(instance.number)],
+    [t.addresses, (status.hosts ?? []).join(', ')],
+    [t.udpPort, String(status.udpPort ?? '–')],
+    [t.httpPort, String(status.httpPort ?? '–')],
+    [t.uptime, duration(status.uptimeSeconds ?? 0)],
+    [messages.value.version, instance.version],
+    [t.torrents, number(Number(status.table?.torrents ?? 0))],
+    [t.peers, number(Number(status.table?.peers ?? 0))],
+    [t.freeSpace, bytes(Number(status.disk?.freeBytes ?? 0), locale)],
+    ['ID', instance.id],
+    [t.clusterId, status.raft?.clusterId ?? ''],
   ]
   return (
     <dl class="configuration">

@@ -3,7 +3,7 @@
 import { useEffect } from 'preact/hooks'
 import type { Instance } from '../model/cluster.ts'
 import { bytes } from '../model/format.ts'
-import { addressOf } from '../model/route.ts'
+import { fragmentOf } from '../model/route.ts'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { language, messages } from '../state/preferences.ts'
@@ -20,11 +20,11 @@ import './cluster.css'
 
 export function Cluster() {
   useEffect(watch, [])
-  const w = clusterMessages.value
+  const t = clusterMessages.value
   const at = route.value
   if (at.screen !== 'cluster') return null
-  if (at.one !== '')
-    return at.part === 'swarms' ? <Swarm infoHash={at.one} /> : <Replica key={at.one} name={at.one} />
+  if (at.selected !== '')
+    return at.part === 'swarms' ? <Swarm infoHash={at.selected} /> : <Replica key={at.selected} name={at.selected} />
   return (
     <section class="cluster" aria-labelledby="title">
       <h1 id="title">{messages.value.cluster}</h1>
@@ -33,10 +33,10 @@ export function Cluster() {
         {(['replicas', 'swarms'] as const).map((part) => (
           <a
             key={part}
-            href={addressOf({ screen: 'cluster', part, one: '' })}
+            href={fragmentOf({ screen: 'cluster', part, selected: '' })}
             aria-current={part === at.part ? 'page' : undefined}
           >
-            {w[part]}
+            {t[part]}
           </a>
         ))}
       </nav>
@@ -46,7 +46,7 @@ export function Cluster() {
 }
 
 function Summary() {
-  const w = clusterMessages.value
+  const t = clusterMessages.value
   const all = instances.value
   const leader = all.find(({ role }) => role === 'leader')
   const isHealthy = pollError.value === '' && (leader !== undefined || all.length === 0)
@@ -57,8 +57,8 @@ function Summary() {
         : all.length === 0
           ? messages.value.connecting
           : leader
-            ? w.leads(leader.name, all.length)
-            : w.nobodyLeads}
+            ? t.leaderSummary(leader.name, all.length)
+            : t.noLeader}
     </p>
   )
 }
@@ -85,33 +85,33 @@ function Replicas() {
 }
 
 function ReplicaCard({ one }: { one: Instance }) {
-  const w = clusterMessages.value
-  const { name, role, status, heardSeconds, lag, term, diskBytes, version } = one
+  const t = clusterMessages.value
+  const { name, role, status, lastContactSeconds, lag, term, diskBytes, version } = one
   return (
     <>
       <h2>
         <span class="cell">{one.number === 0 ? <Icon name="cluster" /> : one.number}</span>
-        <a href={addressOf({ screen: 'cluster', part: 'replicas', one: name })}>
+        <a href={fragmentOf({ screen: 'cluster', part: 'replicas', selected: name })}>
           <bdi>{name}</bdi>
         </a>
-        <span class="role">{w.roles[role]}</span>
+        <span class="role">{t.roles[role]}</span>
       </h2>
       <dl>
-        <Fact name={w.answers} value={status && w.perSecond(number(status.load?.responsesPerSecond ?? 0))} />
-        <Fact
-          name={w.keepalive}
-          value={heardSeconds === null ? null : w.ago(`${number(heardSeconds, 1)} s`)}
+        <Stat name={t.responses} value={status && t.perSecond(number(status.load?.responsesPerSecond ?? 0))} />
+        <Stat
+          name={t.lastHeartbeat}
+          value={lastContactSeconds === null ? null : t.ago(`${number(lastContactSeconds, 1)} s`)}
         />
-        <Fact name={w.lag} value={lag === null ? null : w.entries(number(lag))} />
-        <Fact name={w.term} value={term === null ? null : String(term)} />
-        <Fact name={w.disk} value={diskBytes === null ? null : bytes(diskBytes, language.value)} />
-        <Fact name={messages.value.version} value={version} />
+        <Stat name={t.lag} value={lag === null ? null : t.entries(number(lag))} />
+        <Stat name={t.term} value={term === null ? null : String(term)} />
+        <Stat name={t.disk} value={diskBytes === null ? null : bytes(diskBytes, language.value)} />
+        <Stat name={messages.value.version} value={version} />
       </dl>
     </>
   )
 }
 
-const Fact = ({ name, value }: { name: string; value: string | null }) => (
+const Stat = ({ name, value }: { name: string; value: string | null }) => (
   <div>
     <dt>{name}</dt>
     <dd>{value || '–'}</dd>

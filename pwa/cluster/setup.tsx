@@ -15,14 +15,14 @@ type ConfigurationResponse = { readonly options?: readonly Option[] }
 
 /** `number` is the replica's effective ID, shown as a placeholder if none is configured. */
 export function Setup({ name, number }: { name: string; number: number }) {
-  const w = clusterMessages.value
+  const t = clusterMessages.value
   const [options, setOptions] = useState<readonly Option[]>([])
   const [edits, setEdits] = useState<Readonly<Record<string, string>>>({})
-  const [feedback, setFeedback] = useState({ text: '', wrong: false })
+  const [feedback, setFeedback] = useState({ text: '', isError: false })
   useEffect(() => {
     void call<ConfigurationResponse>('GetConfiguration', {}, name).then(
       ({ options: all = [] }) => setOptions(all),
-      (error: Error) => setFeedback({ text: error.message, wrong: true }),
+      (error: Error) => setFeedback({ text: error.message, isError: true }),
     )
   }, [name])
   const change = async (changes: readonly { name: string; value?: string }[]): Promise<void> => {
@@ -34,9 +34,9 @@ export function Setup({ name, number }: { name: string; number: number }) {
       )
       setOptions(all)
       setEdits({})
-      setFeedback({ text: w.saved, wrong: false })
+      setFeedback({ text: t.saved, isError: false })
     } catch (error) {
-      setFeedback({ text: (error as Error).message, wrong: true })
+      setFeedback({ text: (error as Error).message, isError: true })
     }
   }
   const submit = (event: Event): void => {
@@ -47,10 +47,10 @@ export function Setup({ name, number }: { name: string; number: number }) {
   if (options.length === 0 && feedback.text === '') return <div aria-busy="true" />
   const changed = options.filter(({ origin }) => origin === 'page')
   return (
-    <form class="setup" aria-label={w.configuration} onSubmit={submit}>
+    <form class="setup" aria-label={t.configuration} onSubmit={submit}>
       {options.map(({ name: option, value = '', origin, limits }) => (
         <label key={option}>
-          <span>{w.options[option as keyof typeof w.options] ?? option}</span>
+          <span>{t.options[option as keyof typeof t.options] ?? option}</span>
           <input
             value={edits[option] ?? value}
             placeholder={option === 'id' ? String(number) : undefined}
@@ -61,23 +61,23 @@ export function Setup({ name, number }: { name: string; number: number }) {
             onInput={({ currentTarget }) => setEdits({ ...edits, [option]: currentTarget.value })}
           />
           <small id={`of-${option}`}>
-            {w.origins[origin as keyof typeof w.origins] ?? origin}; {limits}
+            {t.origins[origin as keyof typeof t.origins] ?? origin}; {limits}
           </small>
         </label>
       ))}
-      <p class={feedback.wrong ? 'problem' : 'facts'} role={feedback.wrong ? 'alert' : 'status'}>
+      <p class={feedback.isError ? 'problem' : 'facts'} role={feedback.isError ? 'alert' : 'status'}>
         {feedback.text}
       </p>
       <div class="actions">
         <button type="submit" disabled={Object.keys(edits).length === 0}>
-          {w.save}
+          {t.save}
         </button>
         {changed.length === 0 ? null : (
           <button
             type="button"
             onClick={() => void change(changed.map(({ name: option }) => ({ name: option })))}
           >
-            {w.asBefore}
+            {t.reset}
           </button>
         )}
       </div>

@@ -10,7 +10,7 @@ import { tokenRejected } from './state/watch.ts'
 
 export function ClusterSignIn() {
   const [token, setToken] = useState('')
-  const w = clusterMessages.value
+  const t = clusterMessages.value
   if (paired.value !== null && !tokenRejected.value) return <Cluster />
   const submit = (event: Event): void => {
     event.preventDefault()
@@ -20,9 +20,9 @@ export function ClusterSignIn() {
   return (
     <form class="add" aria-labelledby="title" onSubmit={submit}>
       <h1 id="title">{messages.value.cluster}</h1>
-      <p>{w.tokenText}</p>
+      <p>{t.tokenText}</p>
       <label>
-        {w.token}
+        {t.token}
         <input
           value={token}
           required
@@ -34,7 +34,7 @@ export function ClusterSignIn() {
         />
       </label>
       <p id="problem" class="problem" role="alert">
-        {tokenRejected.value ? w.wrongToken : ''}
+        {tokenRejected.value ? t.invalidToken : ''}
       </p>
       <button type="submit" class="main">
         {messages.value.connect}

@@ -13,13 +13,13 @@ const PAGE_SIZE = 50
 const RECONNECT_MS = 2000
 
 type Listed = WatchedSwarm['swarms'][number]
-type SwarmPage = { readonly swarm: Listed | null; readonly peers: readonly SwarmPeer[]; readonly all: number }
+type SwarmPage = { readonly swarm: Listed | null; readonly peers: readonly SwarmPeer[]; readonly total: number }
 
 export function Swarm({ infoHash }: { infoHash: string }) {
-  const w = clusterMessages.value
+  const t = clusterMessages.value
   const [from, setFrom] = useState(0)
   const { seen, problem } = useSwarm(infoHash, from)
-  const { swarm, peers, all } = seen ?? { swarm: null, peers: [], all: 0 }
+  const { swarm, peers, total } = seen ?? { swarm: null, peers: [], total: 0 }
   return (
     <article class="cluster swarm" aria-labelledby="title">
       <div class="top">
@@ -35,24 +35,24 @@ export function Swarm({ infoHash }: { infoHash: string }) {
         {seen === null ? (
           messages.value.connecting
         ) : swarm === null ? (
-          w.noSwarm
+          t.noSwarm
         ) : (
           <>
-            <span>{w.seeders(number(swarm.seeders))}</span>
-            <span>{w.leechers(number(swarm.leechers))}</span>
-            <span>{w.completed(number(swarm.completed))}</span>
+            <span>{t.seeders(number(swarm.seeders))}</span>
+            <span>{t.leechers(number(swarm.leechers))}</span>
+            <span>{t.completed(number(swarm.completed))}</span>
           </>
         )}
       </p>
-      <ul class="rows" aria-label={w.peers}>
+      <ul class="rows" aria-label={t.peers}>
         {peers.map((peer) => (
           <Peer key={`${peer.address}:${peer.port}:${peer.peerId}`} peer={peer} />
         ))}
       </ul>
-      {all <= PAGE_SIZE ? null : (
+      {total <= PAGE_SIZE ? null : (
         <Pager
-          back={from === 0 ? null : () => setFrom(from - PAGE_SIZE)}
-          on={from + PAGE_SIZE >= all ? null : () => setFrom(from + PAGE_SIZE)}
+          onPrevious={from === 0 ? null : () => setFrom(from - PAGE_SIZE)}
+          onNext={from + PAGE_SIZE >= total ? null : () => setFrom(from + PAGE_SIZE)}
         />
       )}
     </article>
@@ -60,17 +60,17 @@ export function Swarm({ infoHash }: { infoHash: string }) {
 }
 
 function Peer({ peer }: { peer: SwarmPeer }) {
-  const w = clusterMessages.value
+  const t = clusterMessages.value
   const { address, port, peerId, seeder, leftBytes, downloadedBytes } = peer
   const locale = language.value
-  const where =
-    address === '' ? w.browser : address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
+  const endpoint =
+    address === '' ? t.browser : address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
   return (
     <li class="peer">
-      <span class="name">{where}</span>
+      <span class="name">{endpoint}</span>
       <span class="facts">
-        <span>{seeder ? w.seeds : w.left(bytes(Number(leftBytes), locale))}</span>
-        <span>{w.downloaded(bytes(Number(downloadedBytes), locale))}</span>
+        <span>{seeder ? t.seeding : t.left(bytes(Number(leftBytes), locale))}</span>
+        <span>{t.downloaded(bytes(Number(downloadedBytes), locale))}</span>
         {peerId === '' ? null : <code>{idOf(peerId)}</code>}
       </span>
     </li>
@@ -91,16 +91,16 @@ function useSwarm(infoHash: string, from: number) {
     let timer = 0
     const watch = async (): Promise<void> => {
       const hash = btoa(
-        String.fromCharCode(...(infoHash.match(/../g) ?? []).map((two) => Number.parseInt(two, 16))),
+        String.fromCharCode(...(infoHash.match(/../g) ?? []).map((hexByte) => Number.parseInt(hexByte, 16))),
       )
       // `peersMost` is the deprecated name of `maxPeers`. During an upgrade, older replicas accept only that.
       const request = { infoHashes: [hash], peers: true, peersFrom: from, peersMost: PAGE_SIZE }
-      let now: SwarmPage = { swarm: null, peers: [], all: 0 }
+      let now: SwarmPage = { swarm: null, peers: [], total: 0 }
       try {
         for await (const { swarms = [], gone = [], peers: [page] = [] } of watchSwarm(request, end.signal)) {
           const swarm = swarms[0] ?? (gone.length > 0 ? null : now.swarm)
-          now = swarm === null ? { swarm, peers: [], all: 0 } : { ...now, swarm }
-          if (page) now = { ...now, peers: page.peers, all: page.peers.length + page.moreCount }
+          now = swarm === null ? { swarm, peers: [], total: 0 } : { ...now, swarm }
+          if (page) now = { ...now, peers: page.peers, total: page.peers.length + page.moreCount }
           setSeen(now)
           setProblem('')
         }

@@ -2,7 +2,7 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { bytes } from '../model/format.ts'
-import { addressOf } from '../model/route.ts'
+import { fragmentOf } from '../model/route.ts'
 import { Icon } from '../components/icon.tsx'
 import { language, messages } from '../state/preferences.ts'
 import { type ListedSwarms, listSwarms } from './state/api.ts'
@@ -21,7 +21,7 @@ const ORDERS = {
 type Order = keyof typeof ORDERS
 
 export function Swarms() {
-  const w = clusterMessages.value
+  const t = clusterMessages.value
   const [order, setOrder] = useState<Order>('largest')
   const [filter, setFilter] = useState('')
   /** Stack of page tokens, ending with that of the current page. */
@@ -46,13 +46,13 @@ export function Swarms() {
           />
         </label>
         <select
-          aria-label={w.sortBy}
+          aria-label={t.sortBy}
           value={order}
           onChange={({ currentTarget }) => fromFirstPage(() => setOrder(currentTarget.value as Order))}
         >
           {(Object.keys(ORDERS) as Order[]).map((each) => (
             <option key={each} value={each}>
-              {w.orders[each]}
+              {t.orders[each]}
             </option>
           ))}
         </select>
@@ -67,8 +67,8 @@ export function Swarms() {
       )}
       {found === null || (pages.length === 1 && found.nextPageToken === '') ? null : (
         <Pager
-          back={pages.length === 1 ? null : () => setPages(pages.slice(0, -1))}
-          on={found.nextPageToken === '' ? null : () => setPages([...pages, found.nextPageToken])}
+          onPrevious={pages.length === 1 ? null : () => setPages(pages.slice(0, -1))}
+          onNext={found.nextPageToken === '' ? null : () => setPages([...pages, found.nextPageToken])}
         />
       )}
     </>
@@ -76,15 +76,15 @@ export function Swarms() {
 }
 
 /** Previous and next buttons. A null handler disables its button. */
-export function Pager({ back, on }: { back: (() => void) | null; on: (() => void) | null }) {
-  const w = clusterMessages.value
+export function Pager({ onPrevious, onNext }: { onPrevious: (() => void) | null; onNext: (() => void) | null }) {
+  const t = clusterMessages.value
   return (
     <div class="actions">
-      <button type="button" disabled={back === null} onClick={() => back?.()}>
-        {w.previous}
+      <button type="button" disabled={onPrevious === null} onClick={() => onPrevious?.()}>
+        {t.previous}
       </button>
-      <button type="button" disabled={on === null} onClick={() => on?.()}>
-        {w.next}
+      <button type="button" disabled={onNext === null} onClick={() => onNext?.()}>
+        {t.next}
       </button>
     </div>
   )
@@ -115,23 +115,23 @@ function usePage(order: Order, filter: string, pageToken: string) {
 }
 
 function Page({ found, filtered }: { found: ListedSwarms; filtered: boolean }) {
-  const w = clusterMessages.value
+  const t = clusterMessages.value
   if (found.totalCount === 0)
-    return <p class="nothing">{filtered ? messages.value.nothingFound : w.noSwarms}</p>
+    return <p class="nothing">{filtered ? messages.value.noResults : t.noSwarms}</p>
   return (
     <>
-      <p class="facts">{w.swarmsFound(number(found.totalCount))}</p>
-      <ul class="rows" aria-label={w.swarms}>
+      <p class="facts">{t.swarmCount(number(found.totalCount))}</p>
+      <ul class="rows" aria-label={t.swarms}>
         {found.swarms.map(({ infoHash, seeders, leechers, completed, publication }) => (
           <li key={infoHash}>
-            <a class="name" href={addressOf({ screen: 'cluster', part: 'swarms', one: hexOf(infoHash) })}>
+            <a class="name" href={fragmentOf({ screen: 'cluster', part: 'swarms', selected: hexOf(infoHash) })}>
               <bdi>{publication?.name ?? hexOf(infoHash)}</bdi>
             </a>
             <span class="facts">
               {publication ? <span>{bytes(Number(publication.sizeBytes), language.value)}</span> : null}
-              <span>{w.seeders(number(seeders))}</span>
-              <span>{w.leechers(number(leechers))}</span>
-              <span>{w.completed(number(completed))}</span>
+              <span>{t.seeders(number(seeders))}</span>
+              <span>{t.leechers(number(leechers))}</span>
+              <span>{t.completed(number(completed))}</span>
             </span>
           </li>
         ))}

@@ -9,21 +9,21 @@ import { Icon } from './icon.tsx'
 
 type Props = {
   /** Description shown until a folder is opened. */
-  readonly about: string
+  readonly description: string
   /** Label of the select button. */
   readonly name: string
   /** True if files can be selected as well as folders. */
   readonly files: boolean
-  readonly choose: (path: string) => void
-  readonly complain: (problem: string) => void
+  readonly onChange: (path: string) => void
+  readonly onError: (problem: string) => void
 }
 
-export function Browse({ about, name, files, choose, complain }: Props) {
+export function Browse({ description, name, files, onChange, onError: setError }: Props) {
   const [folder, setFolder] = useState<Folder | null>(null)
   const browse = (path?: string): void => {
     send({ command: 'browse', ...(path === undefined ? {} : { path }) }).then(
       (found) => setFolder(found as Folder),
-      (error: Error) => complain(error.message),
+      (error: Error) => setError(error.message),
     )
   }
   useEffect(() => browse(), [])
@@ -33,7 +33,7 @@ export function Browse({ about, name, files, choose, complain }: Props) {
     <>
       <p class="path">
         {folder.path === '' ? (
-          about
+          description
         ) : (
           <button type="button" onClick={() => browse()}>
             <Icon name="back" /> <bdi>{folder.path}</bdi>
@@ -58,7 +58,7 @@ export function Browse({ about, name, files, choose, complain }: Props) {
               <button
                 type="button"
                 aria-label={`${name}: ${entry.name}`}
-                onClick={() => choose(within(entry.name))}
+                onClick={() => onChange(within(entry.name))}
               >
                 {name}
               </button>

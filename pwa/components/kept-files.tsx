@@ -8,7 +8,7 @@ import '../styles/screens.css'
 import { lazyMessages } from '../state/lazy-messages.ts'
 
 export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
-  const w = lazyMessages.value
+  const t = lazyMessages.value
   const dialog = useRef<HTMLDialogElement>(null)
   useEffect(() => dialog.current?.showModal(), [])
   const close = (): void => {
@@ -17,12 +17,12 @@ export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
   return (
     <dialog ref={dialog} aria-labelledby="kept-files" onClose={close}>
       <form method="dialog">
-        <h2 id="kept-files">{w.filesKept(keptCount)}</h2>
+        <h2 id="kept-files">{t.filesKept(keptCount)}</h2>
         {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll the list */}
         <div class="kept" tabIndex={0}>
           {[...new Set(kept.map(({ reason }) => reason))].map((reason) => (
             <section key={reason}>
-              <h3>{w.keptBecause[reason]}</h3>
+              <h3>{t.keptReasons[reason]}</h3>
               <ul>
                 {kept
                   .filter((file) => file.reason === reason)
@@ -34,7 +34,7 @@ export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
               </ul>
             </section>
           ))}
-          {keptCount > kept.length && <p>{w.moreFiles(keptCount - kept.length)}</p>}
+          {keptCount > kept.length && <p>{t.moreFiles(keptCount - kept.length)}</p>}
         </div>
         <div class="actions">
           <button type="submit" class="main" autofocus>

@@ -3,7 +3,7 @@
 
 import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { left } from '../storage/view-state.ts'
+import { viewState } from '../storage/view-state.ts'
 
 /** Number of extra rows rendered beyond each edge. */
 const OVERSCAN = 4
@@ -24,9 +24,9 @@ export function List({ keys, rem, label, row }: Props) {
     const { current } = list
     const scroller = current?.closest('.scrolls')
     if (!current || !scroller) return
-    scroller.scrollTop = left.top
+    scroller.scrollTop = viewState.top
     const update = (): void => {
-      left.top = scroller.scrollTop
+      viewState.top = scroller.scrollTop
       const top = scroller.scrollTop - current.offsetTop
       const from = Math.max(0, Math.floor(top / height) - OVERSCAN)
       const to = Math.ceil((top + scroller.clientHeight) / height) + OVERSCAN

@@ -19,8 +19,8 @@ export function Pieces({ map, progress, label }: Props) {
     current.height = HEIGHT
     const context = current.getContext('2d')!
     const style = getComputedStyle(current)
-    const colour = (name: string): string => style.getPropertyValue(name)
-    const [have, begun, seen] = [colour('--have'), colour('--begun'), colour('--seen')]
+    const color = (name: string): string => style.getPropertyValue(name)
+    const [have, partialColor, availableColor] = [color('--have'), color('--begun'), color('--seen')]
     if (map === undefined) {
       context.fillStyle = have
       context.fillRect(0, 0, width * progress, HEIGHT)
@@ -30,10 +30,10 @@ export function Pieces({ map, progress, label }: Props) {
       context.globalAlpha = 1
       context.fillStyle = have
       context.fillRect(x, HEIGHT * (1 - column.have), 1, HEIGHT * column.have)
-      const rest = HEIGHT * (1 - column.have)
-      context.fillStyle = column.begun ? begun : seen
-      context.globalAlpha = column.begun ? 1 : Math.min(1, column.peers / 8)
-      context.fillRect(x, 0, 1, rest)
+      const missingHeight = HEIGHT * (1 - column.have)
+      context.fillStyle = column.hasPartial ? partialColor : availableColor
+      context.globalAlpha = column.hasPartial ? 1 : Math.min(1, column.peers / 8)
+      context.fillRect(x, 0, 1, missingHeight)
     })
   }, [map, progress])
   return (

@@ -20,22 +20,22 @@ const AUDIO = /\.(mp3|m4a|ogg|oga|opus|flac|wav)$/i
 type Props = { readonly infoHash: string; readonly file: number; readonly path: string }
 
 export function Play({ infoHash, file, path }: Props) {
-  const w = messages.value
-  const plays = PLAYABLE.test(path)
+  const t = messages.value
+  const canPlay = PLAYABLE.test(path)
   const dialog = useRef<HTMLDialogElement>(null)
-  const ending = useRef<AbortController>(null)
+  const abortRef = useRef<AbortController>(null)
   const [address, setAddress] = useState('')
   const [share, setShare] = useState(0)
   const isRelayed = paired.value?.key !== undefined
   // Navigating back unmounts the screen without closing the dialog, so abort here.
-  useEffect(() => () => ending.current?.abort(), [])
+  useEffect(() => () => abortRef.current?.abort(), [])
   const fetchAll = async (): Promise<void> => {
     const end = new AbortController()
-    ending.current = end
+    abortRef.current = end
     setShare(0)
     dialog.current?.showModal()
     const { downloadFile: fetched } = await import('../state/download.ts')
-    const all = await fetched({ torrent: infoHash, file, told: setShare, signal: end.signal })
+    const all = await fetched({ torrent: infoHash, file, onProgress: setShare, signal: end.signal })
     if (all === null) return
     const url = URL.createObjectURL(all)
     end.signal.addEventListener('abort', () => URL.revokeObjectURL(url))
@@ -44,7 +44,7 @@ export function Play({ infoHash, file, path }: Props) {
   const open = async (): Promise<void> => {
     if (isRelayed) return await fetchAll()
     const media = (await send({ command: 'media', torrent: infoHash, file })) as Media
-    if (!plays) return save(media.path, nameOf(path))
+    if (!canPlay) return save(media.path, nameOf(path))
     setAddress(media.path)
     dialog.current?.showModal()
   }
@@ -57,21 +57,21 @@ export function Play({ infoHash, file, path }: Props) {
       <button
         type="button"
         class="round"
-        aria-label={`${plays ? w.play : lazyMessages.value.save}: ${path}`}
+        aria-label={`${canPlay ? t.play : lazyMessages.value.save}: ${path}`}
         onClick={() => void open().catch(fail)}
       >
-        <Icon name={plays ? 'resume' : 'down'} />
+        <Icon name={canPlay ? 'resume' : 'down'} />
       </button>
       <dialog
         ref={dialog}
-        class={plays ? 'player' : ''}
+        class={canPlay ? 'player' : ''}
         aria-label={path}
         onClose={() => {
-          ending.current?.abort()
+          abortRef.current?.abort()
           setAddress('')
         }}
       >
-        <PlayerContent path={path} address={address} share={share} />
+        <PlayerContent path={path} address={address} progress={share} />
         <form method="dialog" class="actions">
           {address === '' ? null : (
             <a class="pick" href={address} download={nameOf(path)}>
@@ -80,21 +80,21 @@ export function Play({ infoHash, file, path }: Props) {
           )}
           {address === '' || isRelayed ? null : (
             <a class="pick" href={address} target="_blank" rel="noreferrer">
-              {w.openElsewhere}
+              {t.openInPlayer}
             </a>
           )}
-          <button type="submit">{w.close}</button>
+          <button type="submit">{t.close}</button>
         </form>
       </dialog>
     </>
   )
 }
 
-function PlayerContent({ path, address, share }: { path: string; address: string; share: number }) {
+function PlayerContent({ path, address, progress: share }: { path: string; address: string; progress: number }) {
   if (address === '')
     return (
       <label>
-        {lazyMessages.value.comes(percent(share, language.value))}
+        {lazyMessages.value.relayProgress(percent(share, language.value))}
         <progress value={share} />
       </label>
     )

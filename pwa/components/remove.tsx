@@ -8,19 +8,19 @@ import { lazyMessages } from '../state/lazy-messages.ts'
 import { Icon } from './icon.tsx'
 
 /** `name` is the display name of what is removed. */
-type Props = { readonly torrents: readonly string[]; readonly name: string; readonly done: () => void }
+type Props = { readonly torrents: readonly string[]; readonly name: string; readonly onDone: () => void }
 
-export function Remove({ torrents, name, done }: Props) {
+export function Remove({ torrents, name, onDone }: Props) {
   const dialog = useRef<HTMLDialogElement>(null)
   const [data, setData] = useState(false)
   const [adopted, setAdopted] = useState(false)
   const question = useId()
-  const w = messages.value
+  const t = messages.value
   const remove = (): void => {
     const options = { torrents: [...torrents], data, adopted: data && adopted }
     void send({ command: 'remove', ...options }, TOAST_MS).catch(showCommandError)
-    showToast({ text: w.removed(name), undo: undoLastCommand })
-    done()
+    showToast({ text: t.removed(name), undo: undoLastCommand })
+    onDone()
   }
   const open = (): void => {
     setData(false)
@@ -30,16 +30,16 @@ export function Remove({ torrents, name, done }: Props) {
   return (
     <>
       <button type="button" disabled={torrents.length === 0} onClick={open}>
-        <Icon name="remove" /> {w.remove}
+        <Icon name="remove" /> {t.remove}
       </button>
       <dialog ref={dialog} aria-labelledby={question}>
         <form method="dialog">
-          <h2 id={question}>{w.removeQuestion}</h2>
+          <h2 id={question}>{t.removeQuestion}</h2>
           <p>
             <bdi>{name}</bdi>
           </p>
           <label class="switch">
-            <input type="checkbox" checked={data} onChange={() => setData(!data)} /> {w.removeData}
+            <input type="checkbox" checked={data} onChange={() => setData(!data)} /> {t.removeData}
           </label>
           <label class="switch">
             <input
@@ -51,9 +51,9 @@ export function Remove({ torrents, name, done }: Props) {
             {lazyMessages.value.removeAdopted}
           </label>
           <div class="actions">
-            <button type="submit">{w.cancel}</button>
+            <button type="submit">{t.cancel}</button>
             <button type="submit" class="danger" onClick={remove}>
-              {w.remove}
+              {t.remove}
             </button>
           </div>
         </form>

@@ -10,59 +10,59 @@ import { QrCode } from './qr-code.tsx'
 import { Switch } from './switch.tsx'
 
 export function Share({ infoHash, name }: { infoHash: string; name: string }) {
-  const w = messages.value
+  const t = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
-  const [{ magnet, ticketsLeftOut, tickets }, setExport] = useState({
+  const [{ magnet, ticketsLeftOut, passkeys: tickets }, setExport] = useState({
     magnet: '',
     ticketsLeftOut: 0,
-    tickets: false,
+    passkeys: false,
   })
   const load = async (passkeys: boolean): Promise<void> => {
     const exported = (await send({ command: 'export', torrent: infoHash, passkeys })) as Exported
-    setExport({ ...exported, tickets: passkeys })
+    setExport({ ...exported, passkeys: passkeys })
   }
   const open = async (): Promise<void> => {
     await load(false)
     dialog.current?.showModal()
   }
-  const later = lazyMessages.value
+  const lazy = lazyMessages.value
   return (
     <>
       <button type="button" onClick={() => void open().catch(showCommandError)}>
-        <Icon name="share" /> {w.share}
+        <Icon name="share" /> {t.share}
       </button>
       <dialog ref={dialog} aria-labelledby="shared">
         <form method="dialog">
           <h2 id="shared">
             <bdi>{name}</bdi>
           </h2>
-          {magnet === '' ? null : <QrCode text={magnet} name={w.qrCode} />}
+          {magnet === '' ? null : <QrCode text={magnet} name={t.qrCode} />}
           <input
             class="magnet"
             readOnly
             value={magnet}
-            aria-label={w.magnet}
+            aria-label={t.magnet}
             onFocus={(e) => e.currentTarget.select()}
           />
           {(tickets || ticketsLeftOut > 0) && (
             <>
               <Switch
-                name={later.withPasskeys}
+                name={lazy.withPasskeys}
                 on={tickets}
-                turn={(on) => void load(on).catch(showCommandError)}
+                onChange={(on) => void load(on).catch(showCommandError)}
               />
-              <p class="hint">{tickets ? later.passkeysIncluded : later.trackersLeftOut(ticketsLeftOut)}</p>
+              <p class="hint">{tickets ? lazy.passkeysIncluded : lazy.trackersOmitted(ticketsLeftOut)}</p>
             </>
           )}
           <div class="actions">
-            <button type="submit">{w.close}</button>
+            <button type="submit">{t.close}</button>
             {navigator.share === undefined ? null : (
               <button
                 type="button"
                 class="main"
                 onClick={() => void navigator.share({ title: name, url: magnet }).catch(() => {})}
               >
-                {w.share}
+                {t.share}
               </button>
             )}
           </div>

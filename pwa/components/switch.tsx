@@ -1,10 +1,10 @@
 // A checkbox with a clickable label.
 
-type Props = { readonly name: string; readonly on: boolean; readonly turn: (on: boolean) => void }
+type Props = { readonly name: string; readonly on: boolean; readonly onChange: (on: boolean) => void }
 
-export const Switch = ({ name, on, turn }: Props) => (
+export const Switch = ({ name, on, onChange }: Props) => (
   <label class="switch">
-    <input type="checkbox" checked={on} onChange={({ currentTarget }) => turn(currentTarget.checked)} />
+    <input type="checkbox" checked={on} onChange={({ currentTarget }) => onChange(currentTarget.checked)} />
     {name}
   </label>
 )

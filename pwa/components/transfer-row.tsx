@@ -3,7 +3,7 @@
 import { pending, send, showCommandError } from '../state/outbox.ts'
 import { bytes, duration, percent, rate } from '../model/format.ts'
 import { hasProblem, isUnknown } from '../model/selection.ts'
-import { pick, picked } from '../state/selected.ts'
+import { toggleSelected, selectedTorrents } from '../state/selected.ts'
 import { language, messages } from '../state/preferences.ts'
 import { route, rowOf } from '../state/store.ts'
 import { Icon } from './icon.tsx'
@@ -11,11 +11,11 @@ import { Icon } from './icon.tsx'
 export function TransferRow({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)?.value
   if (row === undefined) return null
-  const w = messages.value
+  const t = messages.value
   const isStopped = row.state === 'paused' || row.state === 'failed'
   const isPending = pending.value.has(infoHash)
   const name = row.name || infoHash
-  const marks = picked.value
+  const marks = selectedTorrents.value
   const at = route.value
   return (
     <div class={`transfer ${row.state}`} data-trouble={hasProblem(row)} data-pending={isPending}>
@@ -25,7 +25,7 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
             type="checkbox"
             aria-label={name}
             checked={marks.has(infoHash)}
-            onClick={(event) => pick(infoHash, event.shiftKey)}
+            onClick={(event) => toggleSelected(infoHash, event.shiftKey)}
           />
         </label>
       )}
@@ -33,7 +33,7 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
         type="button"
         class="round"
         hidden={marks !== null}
-        aria-label={`${isStopped ? w.resume : w.pause}: ${name}`}
+        aria-label={`${isStopped ? t.resume : t.pause}: ${name}`}
         onClick={() =>
           void send({ command: isStopped ? 'resume' : 'pause', torrents: [infoHash] }).catch(showCommandError)
         }
@@ -46,34 +46,34 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
         onClick={(event) => {
           if (marks === null && !event.ctrlKey && !event.metaKey) return
           event.preventDefault()
-          pick(infoHash, event.shiftKey)
+          toggleSelected(infoHash, event.shiftKey)
         }}
       >
         <bdi class="name">{name}</bdi>
-        <progress value={row.progress} max={1} aria-label={w.orders.progress} />
+        <progress value={row.progress} max={1} aria-label={t.orders.progress} />
         <span class="facts">
-          <Facts infoHash={infoHash} />
+          <Details infoHash={infoHash} />
         </span>
       </a>
     </div>
   )
 }
 
-function Facts({ infoHash }: { infoHash: string }) {
+function Details({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)!.value
-  const w = messages.value
+  const t = messages.value
   const locale = language.value
-  if (pending.value.has(infoHash)) return <span>{w.waiting}</span>
+  if (pending.value.has(infoHash)) return <span>{t.waiting}</span>
   if (row.problem !== null) return <span class="problem">{row.problem}</span>
-  if (row.state === 'metadata') return <span>{w.state.metadata}</span>
-  if (isUnknown(row)) return [w.state[row.state], w.sizeUnknown].map((fact) => <span key={fact}>{fact}</span>)
+  if (row.state === 'metadata') return <span>{t.state.metadata}</span>
+  if (isUnknown(row)) return [t.state[row.state], t.sizeUnknown].map((fact) => <span key={fact}>{fact}</span>)
   const size = bytes(row.sizeBytes, locale)
-  const facts =
+  const details =
     row.progress >= 1
-      ? [w.state[row.state], size, w.peers(row.peers)]
-      : [row.state === 'downloading' ? '' : w.state[row.state], w.of(percent(row.progress, locale), size)]
-  if (row.downBytesPerSecond > 0) facts.push(`↓ ${rate(row.downBytesPerSecond, locale)}`)
-  if (row.upBytesPerSecond > 0) facts.push(`↑ ${rate(row.upBytesPerSecond, locale)}`)
-  if (row.secondsLeft !== null && row.progress < 1) facts.push(w.left(duration(row.secondsLeft)))
-  return facts.filter((fact) => fact !== '').map((fact) => <span key={fact}>{fact}</span>)
+      ? [t.state[row.state], size, t.peers(row.peers)]
+      : [row.state === 'downloading' ? '' : t.state[row.state], t.partOfTotal(percent(row.progress, locale), size)]
+  if (row.downBytesPerSecond > 0) details.push(`↓ ${rate(row.downBytesPerSecond, locale)}`)
+  if (row.upBytesPerSecond > 0) details.push(`↑ ${rate(row.upBytesPerSecond, locale)}`)
+  if (row.secondsLeft !== null && row.progress < 1) details.push(t.timeLeft(duration(row.secondsLeft)))
+  return details.filter((fact) => fact !== '').map((fact) => <span key={fact}>{fact}</span>)
 }

@@ -2,7 +2,7 @@
 // worker), labels and rare settings.
 
 export const lazyEn = {
-  notices: {
+  notificationTexts: {
     done: (name: string) => ({ title: 'Download complete', body: name }),
     failed: (name: string, problem: string) => ({
       title: 'Torrent error',
@@ -11,25 +11,25 @@ export const lazyEn = {
     test: () => ({ title: 'Skep', body: 'Notifications work on this device.' }),
   },
   notifications: 'Notifications',
-  tellMe: 'Enable notifications on this device',
-  byAgent: 'From your agent: when a download completes or fails.',
-  byPage: 'Push is not available in this browser. Notifications appear only while Skep is open.',
-  private: 'Notifications are encrypted for this device. The push service cannot read them.',
+  enableNotifications: 'Enable notifications on this device',
+  notificationSource: 'From your agent: when a download completes or fails.',
+  pushUnavailable: 'Push is not available in this browser. Notifications appear only while Skep is open.',
+  notificationsEncrypted: 'Notifications are encrypted for this device. The push service cannot read them.',
   installFirst:
     'To get notifications, install Skep as an app: choose "Install" or "Add to home screen" in the browser menu.',
   install: 'Install',
   needsTls: 'Notifications require HTTPS or localhost.',
-  blocked: 'Notifications are blocked. Allow them in the browser or device settings.',
+  notificationsBlocked: 'Notifications are blocked. Allow them in the browser or device settings.',
   sendTest: 'Send a test notification',
-  sent: 'Test notification sent.',
-  data: 'Data usage',
-  saver: 'Data saver',
-  saverText: 'Updates every five seconds instead of four times per second, and omits piece maps.',
-  giving: 'Seeding',
-  slowAfter: 'Limit upload speed after a share ratio',
-  slowText: 'Torrents keep seeding at the lower speed. The limit does not apply while you are the only seed.',
-  fromRatio: 'Share ratio',
-  slowly: 'Upload limit per torrent',
+  testSent: 'Test notification sent.',
+  dataUsage: 'Data usage',
+  dataSaver: 'Data saver',
+  dataSaverText: 'Updates every five seconds instead of four times per second, and omits piece maps.',
+  seeding: 'Seeding',
+  slowSeeding: 'Limit upload speed after a share ratio',
+  slowSeedingText: 'Torrents keep seeding at the lower speed. The limit does not apply while you are the only seed.',
+  shareRatio: 'Share ratio',
+  slowSeedingLimit: 'Upload limit per torrent',
   slowed: 'Share ratio reached. Upload speed is limited.',
   chooseLimit: 'Choose at least one limit.',
   lowerLimit: 'If your normal limit is lower, it still applies.',
@@ -37,7 +37,7 @@ export const lazyEn = {
   formats: { v1: 'v1 (all clients)', hybrid: 'Hybrid (v1 and v2)', v2: 'v2 only' },
   formatText: 'Transmission 3, aria2 and rtorrent need v1.',
   withPasskeys: 'Include all tracker URLs',
-  trackersLeftOut: (n: number) =>
+  trackersOmitted: (n: number) =>
     n === 1
       ? '1 tracker URL was left out or shortened because it can contain your passkey.'
       : `${n} tracker URLs were left out or shortened because they can contain your passkey.`,
@@ -47,12 +47,12 @@ export const lazyEn = {
   addLabel: 'Add',
   removeLabel: (label: string) => `Remove label ${label}`,
   save: 'Save',
-  comes: (share: string) => `Downloading through the relay: ${share}`,
+  relayProgress: (share: string) => `Downloading through the relay: ${share}`,
   tooLarge: (max: string) =>
     `The relay supports files of up to ${max}. Connect to the agent directly to save this file.`,
   removeAdopted: 'Include files that Skep did not download',
   filesKept: (n: number) => (n === 1 ? '1 file was left in place' : `${n} files were left in place`),
-  keptBecause: {
+  keptReasons: {
     adopted: 'Not downloaded by Skep',
     modified: 'Changed by another program',
     shared: 'Used by another torrent',
@@ -64,10 +64,10 @@ export const lazyEn = {
   },
   moreFiles: (n: number) => `and ${n} more`,
   savedAs: 'Saved as',
-  nothingHappened: 'No events since the agent started.',
+  noEvents: 'No events since the agent started.',
   webSeed: 'Web seed',
   failedFiles: (count: number) => (count === 1 ? '1 file failed' : `${count} files failed`),
-  happened: {
+  eventKinds: {
     started: 'Started',
     paused: 'Paused',
     metadata: 'Metadata received',
@@ -83,10 +83,10 @@ export const lazyEn = {
     'tracker-working': 'Tracker working:',
     'tracker-error': 'Tracker error:',
   },
-  answered: (name: string) => `response from ${name}`,
-  spare: 'backup tracker',
-  asks: 'announcing',
-  next: (time: string) => `next announce in ${time}`,
+  responseFrom: (name: string) => `response from ${name}`,
+  backupTracker: 'backup tracker',
+  announcing: 'announcing',
+  nextAnnounce: (time: string) => `next announce in ${time}`,
 }
 
 export type LazyMessages = typeof lazyEn

@@ -3,33 +3,33 @@
 import type { LazyMessages } from './lazy-en.ts'
 
 export const lazyEs: LazyMessages = {
-  notices: {
+  notificationTexts: {
     done: (name) => ({ title: 'Descarga completa', body: name }),
     failed: (name, problem) => ({ title: 'Error en un torrent', body: `${name}: ${problem}` }),
     test: () => ({ title: 'Skep', body: 'Las notificaciones funcionan en este dispositivo.' }),
   },
   notifications: 'Notificaciones',
-  tellMe: 'Activar las notificaciones en este dispositivo',
-  byAgent: 'De tu agente: cuando una descarga se completa o falla.',
-  byPage:
+  enableNotifications: 'Activar las notificaciones en este dispositivo',
+  notificationSource: 'De tu agente: cuando una descarga se completa o falla.',
+  pushUnavailable:
     'Este navegador no dispone de servicio push. Las notificaciones solo aparecen mientras Skep está abierto.',
-  private: 'Las notificaciones se cifran para este dispositivo. El servicio push no puede leerlas.',
+  notificationsEncrypted: 'Las notificaciones se cifran para este dispositivo. El servicio push no puede leerlas.',
   installFirst:
     'Para recibir notificaciones, instala Skep como aplicación: elige "Instalar" o "Añadir a pantalla de inicio" en el menú del navegador.',
   install: 'Instalar',
   needsTls: 'Las notificaciones requieren HTTPS o localhost.',
-  blocked: 'Las notificaciones están bloqueadas. Permítelas en los ajustes del navegador o del dispositivo.',
+  notificationsBlocked: 'Las notificaciones están bloqueadas. Permítelas en los ajustes del navegador o del dispositivo.',
   sendTest: 'Enviar una notificación de prueba',
-  sent: 'Notificación de prueba enviada.',
-  data: 'Uso de datos',
-  saver: 'Ahorro de datos',
-  saverText: 'Actualiza cada cinco segundos en vez de cuatro veces por segundo y omite los mapas de piezas.',
-  giving: 'Compartición',
-  slowAfter: 'Limitar la subida al alcanzar un ratio',
-  slowText:
+  testSent: 'Notificación de prueba enviada.',
+  dataUsage: 'Uso de datos',
+  dataSaver: 'Ahorro de datos',
+  dataSaverText: 'Actualiza cada cinco segundos en vez de cuatro veces por segundo y omite los mapas de piezas.',
+  seeding: 'Compartición',
+  slowSeeding: 'Limitar la subida al alcanzar un ratio',
+  slowSeedingText:
     'Los torrents se siguen compartiendo a menor velocidad. El límite no se aplica mientras seas la única semilla.',
-  fromRatio: 'Ratio',
-  slowly: 'Límite de subida por torrent',
+  shareRatio: 'Ratio',
+  slowSeedingLimit: 'Límite de subida por torrent',
   slowed: 'Ratio alcanzado. La velocidad de subida está limitada.',
   chooseLimit: 'Elige al menos un límite.',
   lowerLimit: 'Si tu límite normal es más bajo, se sigue aplicando.',
@@ -37,7 +37,7 @@ export const lazyEs: LazyMessages = {
   formats: { v1: 'v1 (todos los clientes)', hybrid: 'Híbrido (v1 y v2)', v2: 'Solo v2' },
   formatText: 'Transmission 3, aria2 y rtorrent necesitan v1.',
   withPasskeys: 'Incluir todas las URL de trackers',
-  trackersLeftOut: (n: number) =>
+  trackersOmitted: (n: number) =>
     n === 1
       ? 'Se omitió o acortó 1 URL de tracker porque puede contener tu passkey.'
       : `Se omitieron o acortaron ${n} URL de trackers porque pueden contener tu passkey.`,
@@ -47,12 +47,12 @@ export const lazyEs: LazyMessages = {
   addLabel: 'Añadir',
   removeLabel: (label) => `Quitar la etiqueta ${label}`,
   save: 'Guardar',
-  comes: (share) => `Descargando a través del relé: ${share}`,
+  relayProgress: (share) => `Descargando a través del relé: ${share}`,
   tooLarge: (max) =>
     `El relé admite archivos de hasta ${max}. Conéctate directamente al agente para guardar este archivo.`,
   removeAdopted: 'Incluir los archivos que Skep no descargó',
   filesKept: (n) => (n === 1 ? '1 archivo se quedó en su sitio' : `${n} archivos se quedaron en su sitio`),
-  keptBecause: {
+  keptReasons: {
     adopted: 'No los descargó Skep',
     modified: 'Modificados por otro programa',
     shared: 'En uso por otro torrent',
@@ -64,10 +64,10 @@ export const lazyEs: LazyMessages = {
   },
   moreFiles: (n) => `y ${n} más`,
   savedAs: 'Guardado como',
-  nothingHappened: 'No hay eventos desde que se inició el agente.',
+  noEvents: 'No hay eventos desde que se inició el agente.',
   webSeed: 'Semilla web',
   failedFiles: (count: number) => (count === 1 ? '1 archivo falló' : `${count} archivos fallaron`),
-  happened: {
+  eventKinds: {
     started: 'Iniciado',
     paused: 'En pausa',
     metadata: 'Metadatos recibidos',
@@ -83,8 +83,8 @@ export const lazyEs: LazyMessages = {
     'tracker-working': 'Tracker operativo:',
     'tracker-error': 'Error del tracker:',
   },
-  answered: (name) => `respuesta de ${name}`,
-  spare: 'tracker de reserva',
-  asks: 'anunciando',
-  next: (time) => `próximo anuncio en ${time}`,
+  responseFrom: (name) => `respuesta de ${name}`,
+  backupTracker: 'tracker de reserva',
+  announcing: 'anunciando',
+  nextAnnounce: (time) => `próximo anuncio en ${time}`,
 }

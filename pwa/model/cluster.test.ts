@@ -30,12 +30,12 @@ test('marks an unresponsive replica as lost and takes lag from the leader', () =
     ['r2', null],
   ])
   assert.deepEqual(
-    instancesOf(statuses).map(({ name, role, term, lag, heardSeconds }) => [
+    instancesOf(statuses).map(({ name, role, term, lag, lastContactSeconds }) => [
       name,
       role,
       term,
       lag,
-      heardSeconds,
+      lastContactSeconds,
     ]),
     [
       ['r0', 'follower', 7, 0, null],

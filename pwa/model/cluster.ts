@@ -71,7 +71,7 @@ export type Instance = {
   readonly status: Status | null
   readonly term: number | null
   /** Seconds since another member last heard from it, or null if none has. */
-  readonly heardSeconds: number | null
+  readonly lastContactSeconds: number | null
   /** Number of log entries that it is behind, or null if no leader reports it. */
   readonly lag: number | null
   readonly version: string
@@ -93,7 +93,7 @@ export function instancesOf(statuses: ReadonlyMap<string, Status | null>): Insta
   return [...members.values()]
     .map((member) => {
       const status = statuses.get(member.name) ?? null
-      const heard = views
+      const lastContacts = views
         .flatMap(({ raft }) => raft?.members ?? [])
         .filter(({ name, self, heardMsAgo }) => name === member.name && !self && heardMsAgo !== undefined)
         .map(({ heardMsAgo }) => heardMsAgo! / 1000)
@@ -110,7 +110,7 @@ export function instancesOf(statuses: ReadonlyMap<string, Status | null>): Insta
                   ? 'leader'
                   : roleOf(status),
         term: status?.raft?.term === undefined ? null : Number(status.raft.term),
-        heardSeconds: heard.length === 0 ? null : Math.min(...heard),
+        lastContactSeconds: lastContacts.length === 0 ? null : Math.min(...lastContacts),
         lag: member.lag === undefined ? null : Number(member.lag),
         version: status?.version ?? member.version ?? '',
         diskBytes: amount(status?.disk?.logBytes ?? member.diskBytes),

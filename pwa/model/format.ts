@@ -15,8 +15,8 @@ export const rate = (bytesPerSecond: number, language?: string): string =>
 
 /** Formats a fraction as a percentage. It rounds down, so an incomplete torrent never shows 100 %. */
 export function percent(share: number, language?: string): string {
-  const shown = share >= 1 ? 100 : Math.min(99.9, Math.floor(share * 1000) / 10)
-  return `${number(shown, shown < 10 && shown > 0 ? 1 : 0, language)} %`
+  const percentage = share >= 1 ? 100 : Math.min(99.9, Math.floor(share * 1000) / 10)
+  return `${number(percentage, percentage < 10 && percentage > 0 ? 1 : 0, language)} %`
 }
 
 /** Formats a duration with at most two units: `3 min`, `2 h 5 min`, `4 d`. */

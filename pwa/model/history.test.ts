@@ -14,7 +14,7 @@ type StatusFields = {
   readonly peers?: number
   readonly announces?: number
   readonly waited?: readonly [batches: number, seconds: number]
-  readonly leads?: boolean
+  readonly isLeader?: boolean
   readonly state?: string
 }
 
@@ -23,7 +23,7 @@ const MEMBERS = [0, 1].map((i) => ({ id: `${i}00`, name: `r${i}`, number: i + 1,
 const statusOf = (name: string, fields: StatusFields): Status => ({
   ...{ name, uptimeSeconds: fields.up ?? 10, state: fields.state ?? 'STATE_SERVING' },
   raft: {
-    ...{ role: fields.leads ? 'ROLE_LEADER' : 'ROLE_FOLLOWER', term: '7', members: MEMBERS },
+    ...{ role: fields.isLeader ? 'ROLE_LEADER' : 'ROLE_FOLLOWER', term: '7', members: MEMBERS },
     commitIndex: String(fields.commit ?? 1),
     appliedIndex: String(fields.applied ?? 1),
   },
@@ -44,15 +44,15 @@ const poll = (r0: StatusFields, r1: StatusFields | null) =>
   )
 
 test('computes rates from counter differences and leaves a gap after a restart', () => {
-  const first = poll({ leads: true, announces: 100 }, { announces: 50 })
+  const first = poll({ isLeader: true, announces: 100 }, { announces: 50 })
   const next = poll(
-    { leads: true, up: 12, announces: 140, waited: [4, 0.02] },
+    { isLeader: true, up: 12, announces: 140, waited: [4, 0.02] },
     { up: 1, announces: 3, waited: [1, 9] },
   )
   const initial: Sample[] = withSample([], null, { atMs: 1000, instances: first })
   const samples = withSample(initial, { atMs: 1000, instances: first }, { atMs: 3000, instances: next })
-  assert.deepEqual(samples.at(-1)!.points.get('r0'), { announces: 20, answerMs: 5, lag: 0 })
-  assert.deepEqual(samples.at(-1)!.points.get('r1'), { announces: null, answerMs: null, lag: 5 })
+  assert.deepEqual(samples.at(-1)!.points.get('r0'), { announces: 20, responseMs: 5, lag: 0 })
+  assert.deepEqual(samples.at(-1)!.points.get('r1'), { announces: null, responseMs: null, lag: 5 })
   assert.equal(samples[0]!.points.get('r0')!.announces, null)
 })
 
@@ -72,37 +72,37 @@ test('marks leaderless periods and injected faults', () => {
 })
 
 test('detects two leaders in a term, a decreasing commit index and diverging tables, and keeps the verdict', () => {
-  const well = checkInvariants(INITIAL_INVARIANT_STATE, poll({ leads: true, commit: 9 }, { commit: 9 }), [])
-  assert.deepEqual(well.verdicts, { oneLeader: 'kept', forward: 'unknown', sameTable: 'unknown' })
-  const still = checkInvariants(well, poll({ leads: true, commit: 9, up: 11 }, { commit: 9, up: 11 }), [])
-  assert.deepEqual(still.verdicts, { oneLeader: 'kept', forward: 'kept', sameTable: 'kept' })
+  const healthy = checkInvariants(INITIAL_INVARIANT_STATE, poll({ isLeader: true, commit: 9 }, { commit: 9 }), [])
+  assert.deepEqual(healthy.verdicts, { oneLeader: 'passed', monotonicCommit: 'unknown', sameTable: 'unknown' })
+  const stillHealthy = checkInvariants(healthy, poll({ isLeader: true, commit: 9, up: 11 }, { commit: 9, up: 11 }), [])
+  assert.deepEqual(stillHealthy.verdicts, { oneLeader: 'passed', monotonicCommit: 'passed', sameTable: 'passed' })
   // After a restart, a replica replays its log and may report a lower commit index.
-  const restarted = checkInvariants(still, poll({ leads: true, commit: 9, up: 12 }, { commit: 2, up: 1 }), [])
-  assert.equal(restarted.verdicts.forward, 'kept')
+  const restarted = checkInvariants(stillHealthy, poll({ isLeader: true, commit: 9, up: 12 }, { commit: 2, up: 1 }), [])
+  assert.equal(restarted.verdicts.forward, 'passed')
 
-  const both = checkInvariants(still, poll({ leads: true, up: 12 }, { leads: true, up: 12 }), [])
-  assert.equal(both.verdicts.oneLeader, 'broken')
-  const fell = checkInvariants(still, poll({ leads: true, commit: 9, up: 12 }, { commit: 8, up: 12 }), [])
-  assert.equal(fell.verdicts.forward, 'broken')
+  const twoLeaders = checkInvariants(stillHealthy, poll({ isLeader: true, up: 12 }, { isLeader: true, up: 12 }), [])
+  assert.equal(twoLeaders.verdicts.oneLeader, 'failed')
+  const regressed = checkInvariants(stillHealthy, poll({ isLeader: true, commit: 9, up: 12 }, { commit: 8, up: 12 }), [])
+  assert.equal(regressed.verdicts.forward, 'failed')
   const other = checkInvariants(
-    still,
-    poll({ leads: true, commit: 9, up: 12 }, { commit: 9, up: 12, peers: 4 }),
+    stillHealthy,
+    poll({ isLeader: true, commit: 9, up: 12 }, { commit: 9, up: 12, peers: 4 }),
     [],
   )
-  assert.equal(other.verdicts.sameTable, 'broken')
-  const after = checkInvariants(other, poll({ leads: true, commit: 9, up: 13 }, { commit: 9, up: 13 }), [])
-  assert.equal(after.verdicts.sameTable, 'broken')
+  assert.equal(other.verdicts.sameTable, 'failed')
+  const after = checkInvariants(other, poll({ isLeader: true, commit: 9, up: 13 }, { commit: 9, up: 13 }), [])
+  assert.equal(after.verdicts.sameTable, 'failed')
 })
 
 test('shows a stopped replica as stopped, even if it is the only one', () => {
-  const all = poll({ leads: true }, { state: 'STATE_STOPPED' })
+  const all = poll({ isLeader: true }, { state: 'STATE_STOPPED' })
   assert.deepEqual(
     all.map(({ role }) => role),
     ['leader', 'stopped'],
   )
-  const alone = instancesOf(new Map([['r0', { name: 'r0', state: 'STATE_STOPPED' }]]))
+  const single = instancesOf(new Map([['r0', { name: 'r0', state: 'STATE_STOPPED' }]]))
   assert.deepEqual(
-    alone.map(({ name, role }) => [name, role]),
+    single.map(({ name, role }) => [name, role]),
     [['r0', 'stopped']],
   )
 })

@@ -9,7 +9,7 @@ export type Point = {
   /** Announces per second. */
   readonly announces: number | null
   /** Mean response latency for new peers in milliseconds, or null if there were none. */
-  readonly answerMs: number | null
+  readonly responseMs: number | null
   /** Number of log entries that it is behind. */
   readonly lag: number | null
 }
@@ -34,13 +34,13 @@ function pointOf(was: Instance | undefined, { status, role, lag }: Instance, sec
   const notRestarted =
     (status?.uptimeSeconds ?? 0) >= (was?.status?.uptimeSeconds ?? Number.POSITIVE_INFINITY)
   if (now === undefined || before === undefined || !notRestarted)
-    return { announces: null, answerMs: null, lag: behind }
+    return { announces: null, responseMs: null, lag: behind }
   const announces = Number(now.announces ?? 0) - Number(before.announces ?? 0)
   const batches = Number(now.committedBatches ?? 0) - Number(before.committedBatches ?? 0)
-  const waited = (now.commitWaitSeconds ?? 0) - (before.commitWaitSeconds ?? 0)
+  const commitWaitSeconds = (now.commitWaitSeconds ?? 0) - (before.commitWaitSeconds ?? 0)
   return {
     announces: announces < 0 ? null : announces / seconds,
-    answerMs: batches > 0 && waited >= 0 ? (waited / batches) * 1000 : null,
+    responseMs: batches > 0 && commitWaitSeconds >= 0 ? (commitWaitSeconds / batches) * 1000 : null,
     lag: behind,
   }
 }

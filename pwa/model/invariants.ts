@@ -5,10 +5,10 @@
 import type { Instance } from './cluster.ts'
 import type { LeaderTerm } from './elections.ts'
 
-export const INVARIANTS = ['oneLeader', 'forward', 'sameTable'] as const
+export const INVARIANTS = ['oneLeader', 'monotonicCommit', 'sameTable'] as const
 export type InvariantName = (typeof INVARIANTS)[number]
 /** A `broken` verdict is permanent. */
-export type Verdict = 'kept' | 'broken' | 'unknown'
+export type Verdict = 'passed' | 'failed' | 'unknown'
 
 /** The verdicts so far and the last poll. */
 export type InvariantState = {
@@ -17,7 +17,7 @@ export type InvariantState = {
 }
 
 export const INITIAL_INVARIANT_STATE: InvariantState = {
-  verdicts: { oneLeader: 'unknown', forward: 'unknown', sameTable: 'unknown' },
+  verdicts: { oneLeader: 'unknown', monotonicCommit: 'unknown', sameTable: 'unknown' },
   instances: [],
 }
 
@@ -29,12 +29,12 @@ export function checkInvariants(
 ): InvariantState {
   const now = {
     oneLeader: oneLeader(instances, terms),
-    forward: forward(before, instances),
+    monotonicCommit: monotonicCommit(before, instances),
     sameTable: sameTable(before, instances),
   }
   const next = INVARIANTS.map((name) => {
-    const [was, is] = [verdicts[name], now[name]]
-    return [name, was === 'broken' ? was : is === 'unknown' ? was : is] as const
+    const [previous, current] = [verdicts[name], now[name]]
+    return [name, previous === 'failed' ? previous : current === 'unknown' ? previous : current] as const
   })
   return { verdicts: Object.fromEntries(next) as InvariantState['verdicts'], instances }
 }
@@ -48,10 +48,10 @@ function oneLeader(instances: readonly Instance[], terms: readonly (readonly Lea
       .map(({ term, name }) => [term!, name] as const),
   ].filter(([, name]) => name !== '')
   for (const [term, name] of claims) {
-    if ((leaders.get(term) ?? name) !== name) return 'broken'
+    if ((leaders.get(term) ?? name) !== name) return 'failed'
     leaders.set(term, name)
   }
-  return leaders.size === 0 ? 'unknown' : 'kept'
+  return leaders.size === 0 ? 'unknown' : 'passed'
 }
 
 const indexOf = ({ status }: Instance, name: 'commitIndex' | 'appliedIndex'): number =>
@@ -66,15 +66,15 @@ const before = (all: readonly Instance[], one: Instance): Instance | undefined =
       (status.uptimeSeconds ?? 0) <= (one.status?.uptimeSeconds ?? -1),
   )
 
-function forward(last: readonly Instance[], instances: readonly Instance[]): Verdict {
+function monotonicCommit(last: readonly Instance[], instances: readonly Instance[]): Verdict {
   const pairs = instances
     .filter(({ status }) => status?.raft?.commitIndex !== undefined)
     .map((one) => [before(last, one), one] as const)
-    .filter(([was]) => was !== undefined)
+    .filter(([previous]) => previous !== undefined)
   if (pairs.length === 0) return 'unknown'
-  return pairs.every(([was, one]) => indexOf(one, 'commitIndex') >= indexOf(was!, 'commitIndex'))
-    ? 'kept'
-    : 'broken'
+  return pairs.every(([previous, one]) => indexOf(one, 'commitIndex') >= indexOf(previous!, 'commitIndex'))
+    ? 'passed'
+    : 'failed'
 }
 
 /**
@@ -85,14 +85,14 @@ function sameTable(last: readonly Instance[], instances: readonly Instance[]): V
   const tables = new Map<number, string>()
   let compared = false
   for (const one of instances) {
-    const was = before(last, one)
+    const previous = before(last, one)
     const applied = indexOf(one, 'appliedIndex')
-    if (was === undefined || applied === 0 || applied !== indexOf(was, 'appliedIndex')) continue
+    if (previous === undefined || applied === 0 || applied !== indexOf(previous, 'appliedIndex')) continue
     const { torrents = '0', peers = '0' } = one.status?.table ?? {}
     const table = `${torrents} ${peers}`
-    if ((tables.get(applied) ?? table) !== table) return 'broken'
+    if ((tables.get(applied) ?? table) !== table) return 'failed'
     compared ||= tables.has(applied)
     tables.set(applied, table)
   }
-  return compared ? 'kept' : 'unknown'
+  return compared ? 'passed' : 'unknown'
 }

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { bytes, duration, percent } from './format.ts'
 import { columns } from './piece-columns.ts'
-import { addressOf, type Route, routeOf } from './route.ts'
-import { counts, mayMove, select } from './selection.ts'
+import { fragmentOf, type Route, routeOf } from './route.ts'
+import { counts, affectsOrder, select } from './selection.ts'
 import { sourcesOf } from './source.ts'
 
 test('formats sizes and durations with sensible precision', () => {
@@ -58,10 +58,10 @@ test('every route round-trips through its URL fragment', () => {
   const routes: Route[] = [
     { screen: 'transfers' },
     { screen: 'settings' },
-    { screen: 'add', given: 'magnet:?xt=urn:btih:a&dn=a/b %' },
+    { screen: 'add', prefill: 'magnet:?xt=urn:btih:a&dn=a/b %' },
     { screen: 'torrent', infoHash: 'ab'.repeat(20), tab: 'peers' },
   ]
-  for (const route of routes) assert.deepEqual(routeOf(addressOf(route)), route)
+  for (const route of routes) assert.deepEqual(routeOf(fragmentOf(route)), route)
   for (const fragment of ['', '#', '#/torrent/../x', '#/what', '#/torrent/AB'])
     assert.equal(routeOf(fragment).screen, 'transfers')
   assert.deepEqual(routeOf('#/add/%E0%A4%A'), { screen: 'add', given: '' })
@@ -85,18 +85,18 @@ test('filters, searches and sorts rows, with a stable order for ties', () => {
 test('re-sorts the list only if a change can affect the order', () => {
   const before = row('a', { progress: 0.5, downBytesPerSecond: 1, upBytesPerSecond: 0 })
   const faster = { ...before, downBytesPerSecond: 9 }
-  assert.equal(mayMove(before, faster, 'name'), false)
-  assert.equal(mayMove(before, faster, 'rate'), true)
-  assert.equal(mayMove(before, { ...before, state: 'paused' }, 'name'), true)
-  assert.equal(mayMove(before, { ...before, problem: 'the disk is full' }, 'added'), true)
+  assert.equal(affectsOrder(before, faster, 'name'), false)
+  assert.equal(affectsOrder(before, faster, 'rate'), true)
+  assert.equal(affectsOrder(before, { ...before, state: 'paused' }, 'name'), true)
+  assert.equal(affectsOrder(before, { ...before, problem: 'the disk is full' }, 'added'), true)
 })
 
 test('maps pieces to fewer or more columns', () => {
   const have = btoa(String.fromCharCode(0b11000000))
   const map = { count: 4, lengthBytes: 1, have, partial: [2], peers: btoa(String.fromCharCode(9, 9, 3, 1)) }
   assert.deepEqual(columns(map, 2), [
-    { have: 1, begun: false, peers: 0 },
-    { have: 0, begun: true, peers: 1 },
+    { have: 1, hasPartial: false, peers: 0 },
+    { have: 0, hasPartial: true, peers: 1 },
   ])
   assert.deepEqual(
     columns(map, 8).map((column) => column.have),

@@ -2,7 +2,7 @@
 // ignored.
 
 import type { AgentNotification } from '@skep/wire/agent/notification.ts'
-import { addressOf } from './route.ts'
+import { fragmentOf } from './route.ts'
 
 export type DisplayedNotification = {
   readonly title: string
@@ -23,30 +23,30 @@ export type NotificationMessages = {
 }
 
 /** Returns what to display, or null for an unknown kind. */
-export function textOf(notice: AgentNotification, messages: NotificationMessages): DisplayedNotification | null {
-  const text = messageFor(notice, messages)
+export function textOf(notification: AgentNotification, messages: NotificationMessages): DisplayedNotification | null {
+  const text = messageFor(notification, messages)
   if (text === null) return null
   const { title, body } = text
-  const { from } = notice
+  const { from } = notification
   return {
     title: from === undefined ? title : `${title} · ${from}`,
     body,
-    tag: 'infoHash' in notice ? notice.infoHash : notice.kind,
+    tag: 'infoHash' in notification ? notification.infoHash : notification.kind,
     address:
-      'infoHash' in notice
-        ? addressOf({ screen: 'torrent', infoHash: notice.infoHash, tab: 'files' })
-        : addressOf({ screen: 'settings' }),
+      'infoHash' in notification
+        ? fragmentOf({ screen: 'torrent', infoHash: notification.infoHash, tab: 'files' })
+        : fragmentOf({ screen: 'settings' }),
   }
 }
 
-function messageFor(notice: AgentNotification, messages: NotificationMessages): NotificationText | null {
-  switch (notice.kind) {
+function messageFor(notification: AgentNotification, messages: NotificationMessages): NotificationText | null {
+  switch (notification.kind) {
     case 'test':
       return messages.test()
     case 'done':
-      return messages.done(notice.name)
+      return messages.done(notification.name)
     case 'failed':
-      return messages.failed(notice.name, notice.problem)
+      return messages.failed(notification.name, notification.problem)
     default:
       return null
   }

@@ -6,7 +6,7 @@ import type { PieceMap } from '@skep/wire/agent/control.ts'
 export type Column = {
   /** Fraction of the column's pieces that are complete. */
   readonly have: number
-  readonly begun: boolean
+  readonly hasPartial: boolean
   /** Number of connected peers that have the column's rarest missing piece. */
   readonly peers: number
 }
@@ -14,7 +14,7 @@ export type Column = {
 export function columns({ count, have, partial, peers }: PieceMap, width: number): Column[] {
   const bits = bytesOf(have)
   const seen = peers === null ? null : bytesOf(peers)
-  const arriving = new Set(partial)
+  const partialPieces = new Set(partial)
   const has = (piece: number): boolean => ((bits[piece >> 3] ?? 0) & (128 >> (piece & 7))) !== 0
   return Array.from({ length: width }, (_, x) => {
     const from = Math.floor((x * count) / width)
@@ -25,9 +25,9 @@ export function columns({ count, have, partial, peers }: PieceMap, width: number
     for (let piece = from; piece < to; piece++) {
       if (has(piece)) complete++
       else rarest = Math.min(rarest, seen?.[piece] ?? 0)
-      inProgress ||= arriving.has(piece)
+      inProgress ||= partialPieces.has(piece)
     }
-    return { have: complete / (to - from), begun: inProgress, peers: complete === to - from ? 0 : rarest }
+    return { have: complete / (to - from), hasPartial: inProgress, peers: complete === to - from ? 0 : rarest }
   })
 }
 

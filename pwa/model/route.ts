@@ -7,18 +7,18 @@ export type Tab = (typeof TABS)[number]
 export type Route =
   | { readonly screen: 'transfers' | 'settings' | 'publish' | 'agents' }
   /** `one` is the selected replica's name or swarm's infohash, or empty for the list. */
-  | { readonly screen: 'cluster'; readonly part: 'replicas' | 'swarms'; readonly one: string }
+  | { readonly screen: 'cluster'; readonly part: 'replicas' | 'swarms'; readonly selected: string }
   /** `given` is a magnet link or URL to prefill. */
-  | { readonly screen: 'add'; readonly given: string }
+  | { readonly screen: 'add'; readonly prefill: string }
   | { readonly screen: 'torrent'; readonly infoHash: string; readonly tab: Tab }
 
 export function routeOf(fragment: string): Route {
-  const [, screen = '', word = '', part = ''] = fragment.replace(/^#/, '').split('/')
-  if (screen === 'cluster') return { screen, part: word === 'swarms' ? word : 'replicas', one: decoded(part) }
+  const [, screen = '', param = '', part = ''] = fragment.replace(/^#/, '').split('/')
+  if (screen === 'cluster') return { screen, part: param === 'swarms' ? param : 'replicas', selected: decoded(part) }
   if (screen === 'settings' || screen === 'publish' || screen === 'agents') return { screen }
-  if (screen === 'add') return { screen, given: decoded(word) }
-  if (screen === 'torrent' && /^[0-9a-f]{40}$/.test(word))
-    return { screen, infoHash: word, tab: TABS.find((tab) => tab === part) ?? 'files' }
+  if (screen === 'add') return { screen, prefill: decoded(param) }
+  if (screen === 'torrent' && /^[0-9a-f]{40}$/.test(param))
+    return { screen, infoHash: param, tab: TABS.find((tab) => tab === part) ?? 'files' }
   return { screen: 'transfers' }
 }
 
@@ -26,13 +26,13 @@ export function routeOf(fragment: string): Route {
  * Returns the pairing code from `#pair=CODE` or `#pair=CODE.KEY`, with any key suffix, or null if there is
  * none.
  */
-export const codeIn = (fragment: string): string | null => /^#pair=([\w.-]+)$/.exec(fragment)?.[1] ?? null
+export const pairingCodeIn = (fragment: string): string | null => /^#pair=([\w.-]+)$/.exec(fragment)?.[1] ?? null
 
-export function addressOf(route: Route): string {
+export function fragmentOf(route: Route): string {
   if (route.screen === 'torrent') return `#/torrent/${route.infoHash}/${route.tab}`
-  if (route.screen === 'add') return `#/add/${encodeURIComponent(route.given)}`
+  if (route.screen === 'add') return `#/add/${encodeURIComponent(route.prefill)}`
   if (route.screen === 'cluster')
-    return `#/cluster/${route.part}${route.one === '' ? '' : `/${encodeURIComponent(route.one)}`}`
+    return `#/cluster/${route.part}${route.selected === '' ? '' : `/${encodeURIComponent(route.selected)}`}`
   return `#/${route.screen}`
 }
 

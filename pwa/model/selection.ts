@@ -22,7 +22,7 @@ export const hasProblem = (row: TorrentRow): boolean => row.state === 'failed' |
 /** True for a magnet link whose metadata is still unknown. False for a torrent with no files selected. */
 export const isUnknown = ({ sizeBytes, progress }: TorrentRow): boolean => sizeBytes === 0 && progress === 0
 
-export function passes(row: TorrentRow, filter: Filter): boolean {
+export function matchesFilter(row: TorrentRow, filter: Filter): boolean {
   switch (filter) {
     case 'all':
       return true
@@ -45,7 +45,7 @@ const KEYS: { readonly [order in Exclude<Order, 'name'>]: (row: TorrentRow) => n
 }
 
 /** True if a change may affect the torrent's position in the list or the filters that it passes. */
-export const mayMove = (before: TorrentRow, after: TorrentRow, order: Order): boolean =>
+export const affectsOrder = (before: TorrentRow, after: TorrentRow, order: Order): boolean =>
   before.name !== after.name ||
   before.state !== after.state ||
   String(before.labels) !== String(after.labels) ||
@@ -61,7 +61,7 @@ export function select(
   const found: TorrentRow[] = []
   for (const row of torrents)
     if (
-      passes(row, filter) &&
+      matchesFilter(row, filter) &&
       (label === null || row.labels?.includes(label)) &&
       (query === '' || matchesQuery(row, query))
     )
@@ -81,7 +81,7 @@ const matchesQuery = (row: TorrentRow, query: string): boolean =>
 /** Returns the number of torrents that pass each filter. */
 export function counts(torrents: Iterable<TorrentRow>): Record<Filter, number> {
   const found = { all: 0, downloading: 0, seeding: 0, paused: 0, troubled: 0 }
-  for (const row of torrents) for (const filter of FILTERS) if (passes(row, filter)) found[filter]++
+  for (const row of torrents) for (const filter of FILTERS) if (matchesFilter(row, filter)) found[filter]++
   return found
 }
 

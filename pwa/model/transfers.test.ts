@@ -11,8 +11,8 @@ const torrent = (infoHash: string, progress = 0): TorrentRow =>
 
 test('a patch changes only the fields and torrents that it names', () => {
   const transfers = new Transfers()
-  transfers.take({ kind: 'state', number: 7, agent, torrents: [torrent('a'), torrent('b')] })
-  const changes = transfers.take({
+  transfers.apply({ kind: 'state', number: 7, agent, torrents: [torrent('a'), torrent('b')] })
+  const changes = transfers.apply({
     ...{ kind: 'patch', number: 8, agent: { upLimit: 1024 } },
     ...{ torrents: [{ infoHash: 'a', progress: 0.5 }], removed: ['b', 'never there'] },
   })
@@ -23,19 +23,19 @@ test('a patch changes only the fields and torrents that it names', () => {
 
 test('after a sequence gap, ignores patches until the next snapshot', () => {
   const transfers = new Transfers()
-  transfers.take({ kind: 'state', number: 7, agent, torrents: [torrent('a')] })
-  assert.equal(transfers.take({ kind: 'patch', number: 9, removed: ['a'] }), null)
-  assert.equal(transfers.take({ kind: 'patch', number: 10 }), null)
+  transfers.apply({ kind: 'state', number: 7, agent, torrents: [torrent('a')] })
+  assert.equal(transfers.apply({ kind: 'patch', number: 9, removed: ['a'] }), null)
+  assert.equal(transfers.apply({ kind: 'patch', number: 10 }), null)
   assert.equal(transfers.torrents.size, 1)
-  assert.deepEqual(transfers.take({ kind: 'state', number: 10, agent, torrents: [] }), {
+  assert.deepEqual(transfers.apply({ kind: 'state', number: 10, agent, torrents: [] }), {
     changed: [],
     removed: ['a'],
   })
-  assert.notEqual(transfers.take({ kind: 'patch', number: 11 }), null)
+  assert.notEqual(transfers.apply({ kind: 'patch', number: 11 }), null)
 })
 
 test('shows a cached state but never applies patches to it', () => {
   const transfers = new Transfers()
-  assert.deepEqual(transfers.remember(agent, [torrent('a')]).changed, ['a'])
-  for (const number of [-1, 0, 1]) assert.equal(transfers.take({ kind: 'patch', number }), null)
+  assert.deepEqual(transfers.loadCached(agent, [torrent('a')]).changed, ['a'])
+  for (const number of [-1, 0, 1]) assert.equal(transfers.apply({ kind: 'patch', number }), null)
 })

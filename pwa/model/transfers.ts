@@ -16,7 +16,7 @@ export class Transfers {
   private number = -1
 
   /** Applies a snapshot or patch. Returns null, without applying it, if a patch is out of sequence. */
-  take(message: State | Patch): TransferChanges | null {
+  apply(message: State | Patch): TransferChanges | null {
     if (message.kind === 'state') return this.replace(message)
     if (this.agent === null || message.number !== this.number + 1) return null
     this.number = message.number
@@ -33,19 +33,19 @@ export class Transfers {
   /**
    * Loads the cached state of an earlier session. It accepts no patches and is replaced by the next snapshot.
    */
-  remember(agent: AgentRow, torrents: readonly TorrentRow[]): TransferChanges {
+  loadCached(agent: AgentRow, torrents: readonly TorrentRow[]): TransferChanges {
     return this.replace({ kind: 'state', number: Number.NaN, agent, torrents })
   }
 
   private replace({ number, agent, torrents }: State): TransferChanges {
-    const gone = new Set(this.torrents.keys())
+    const stale = new Set(this.torrents.keys())
     this.number = number
     this.agent = agent
     for (const row of torrents) {
       this.torrents.set(row.infoHash, row)
-      gone.delete(row.infoHash)
+      stale.delete(row.infoHash)
     }
-    for (const infoHash of gone) this.torrents.delete(infoHash)
-    return { changed: torrents.map((row) => row.infoHash), removed: [...gone] }
+    for (const infoHash of stale) this.torrents.delete(infoHash)
+    return { changed: torrents.map((row) => row.infoHash), removed: [...stale] }
   }
 }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Link } from './connection.ts'
+import { AgentLink } from './connection.ts'
 
 for (const counter of ['bufferedAmount', 'recordsReceived'] as const)
   test(`the connection is kept while ${counter} changes, and dropped when it stalls`, (t) => {
@@ -18,7 +18,7 @@ for (const counter of ['bufferedAmount', 'recordsReceived'] as const)
       close,
       [counter]: 0,
     }
-    new Link(() => socket, { changed() {}, heard() {} })
+    new AgentLink(() => socket, { onStateChange() {}, onMessage() {} })
     for (let step = 1; step <= 20; step++) {
       Object.assign(socket, { [counter]: step })
       t.mock.timers.tick(6000)

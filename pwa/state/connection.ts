@@ -7,8 +7,8 @@ import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/agent/c
 export type LinkState = 'connecting' | 'open' | 'closed' | 'refused'
 
 export type LinkHandlers = {
-  readonly heard: (message: FromAgent) => void
-  readonly changed: (state: LinkState) => void
+  readonly onMessage: (message: FromAgent) => void
+  readonly onStateChange: (state: LinkState) => void
 }
 
 /** The subset of WebSocket that is used here. */
@@ -38,7 +38,7 @@ const IDLE_TIMEOUT_MS = 12_000
 /** Command ID for pings, outside the range of real commands. */
 const PING_ID = Number.MAX_SAFE_INTEGER
 
-export class Link {
+export class AgentLink {
   private readonly dial: () => Socket
   private readonly handlers: LinkHandlers
   private socket: Socket | null = null
@@ -72,7 +72,7 @@ export class Link {
   }
 
   private open(): void {
-    this.handlers.changed('connecting')
+    this.handlers.onStateChange('connecting')
     const socket = this.dial()
     this.socket = socket
     this.resetIdleTimer()
@@ -82,16 +82,16 @@ export class Link {
       const message = JSON.parse(data as string) as FromAgent
       if (message.kind === 'welcome') {
         this.retryMs = MIN_RETRY_MS
-        this.handlers.changed('open')
+        this.handlers.onStateChange('open')
       }
-      if (message.kind !== 'reply' || message.id !== PING_ID) this.handlers.heard(message)
+      if (message.kind !== 'reply' || message.id !== PING_ID) this.handlers.onMessage(message)
     }
     socket.onclose = ({ code }) => {
       if (socket !== this.socket) return
       this.socket = null
       clearTimeout(this.timer)
-      if (code === CLOSE.unauthorized) return this.handlers.changed('refused')
-      this.handlers.changed('closed')
+      if (code === CLOSE.unauthorized) return this.handlers.onStateChange('refused')
+      this.handlers.onStateChange('closed')
       this.timer = window.setTimeout(() => this.open(), this.retryMs * (0.75 + Math.random() / 2))
       this.retryMs = Math.min(this.retryMs * 2, MAX_RETRY_MS)
     }

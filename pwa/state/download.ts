@@ -19,7 +19,7 @@ type DownloadRequest = {
   readonly torrent: string
   readonly file: number
   /** Reports progress from 0 to 1. */
-  readonly told: (share: number) => void
+  readonly onProgress: (share: number) => void
   readonly signal: AbortSignal
 }
 
@@ -27,7 +27,7 @@ type DownloadRequest = {
  * Resolves to the file, or to null if `signal` aborts. Rejects if the agent rejects a read or the file is too
  * large.
  */
-export async function downloadFile({ torrent, file, told, signal }: DownloadRequest): Promise<Blob | null> {
+export async function downloadFile({ torrent, file, onProgress, signal }: DownloadRequest): Promise<Blob | null> {
   const readChunk = async (from: number): Promise<FileChunk> =>
     (await send({ command: 'read', torrent, file, from })) as FileChunk
   const first = await readChunk(0)
@@ -44,7 +44,7 @@ export async function downloadFile({ torrent, file, told, signal }: DownloadRequ
       const part = blobOf(await readChunk(at * step))
       parts[at] = part
       receivedBytes += part.size
-      told(receivedBytes / sizeBytes)
+      onProgress(receivedBytes / sizeBytes)
     }
   }
   if (step > 0) await Promise.all(Array.from({ length: CONCURRENT_READS }, fetchSome))

@@ -2,9 +2,9 @@
 // pwa/worker/sw.ts until the app runs). Nothing is added automatically: the user confirms on the add screen.
 
 import { signal } from '@preact/signals'
-import { addressOf } from '../model/route.ts'
+import { fragmentOf } from '../model/route.ts'
 import { pairFromFragment } from './store.ts'
-import { SHARED } from '../worker/shared.ts'
+import { SHARED_CACHE } from '../worker/shared.ts'
 
 type Launch = { readonly targetURL?: string; readonly files: readonly { getFile(): Promise<File> }[] }
 declare global {
@@ -15,20 +15,20 @@ declare global {
 }
 
 /** Files waiting on the add screen. */
-export const given = signal<readonly File[]>([])
+export const pendingFiles = signal<readonly File[]>([])
 
-export function receive(): void {
-  if (window.launchQueue === undefined) void take(location.href, [])
+export function handleLaunches(): void {
+  if (window.launchQueue === undefined) void handleLaunch(location.href, [])
   else {
     window.launchQueue.setConsumer(({ targetURL, files }) => {
-      void Promise.all(files.map((file) => file.getFile())).then((read) => take(targetURL ?? '', read))
+      void Promise.all(files.map((file) => file.getFile())).then((read) => handleLaunch(targetURL ?? '', read))
     })
     // A typed URL is not a launch and never reaches the consumer.
-    void take(location.href, [])
+    void handleLaunch(location.href, [])
   }
 }
 
-async function take(address: string, files: readonly File[]): Promise<void> {
+async function handleLaunch(address: string, files: readonly File[]): Promise<void> {
   const url = URL.parse(address)
   if (pairFromFragment(url?.hash ?? '')) return
   const params = url?.searchParams
@@ -44,14 +44,14 @@ async function take(address: string, files: readonly File[]): Promise<void> {
 
 /** Opens the add screen with the given text and files. */
 export function openAddScreen(text: string, files: readonly File[]): void {
-  given.value = files
+  pendingFiles.value = files
   const { pathname } = location
-  history.replaceState(null, '', `${pathname}${addressOf({ screen: 'add', given: text })}`)
+  history.replaceState(null, '', `${pathname}${fragmentOf({ screen: 'add', prefill: text })}`)
   dispatchEvent(new HashChangeEvent('hashchange'))
 }
 
 async function sharedFiles(): Promise<{ text: string; files: File[] }> {
-  const cache = await caches.open(SHARED)
+  const cache = await caches.open(SHARED_CACHE)
   const found = { text: '', files: [] as File[] }
   for (const request of await cache.keys()) {
     const response = await cache.match(request)

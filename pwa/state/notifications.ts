@@ -40,23 +40,23 @@ export function listen(): void {
 /** Restores this device's notification setting at startup. */
 export async function resume(): Promise<void> {
   const chosen = ((await read('preferences', 'notices')) as NotificationMode | undefined) ?? 'off'
-  if (chosen !== 'off' && Notification.permission === 'granted') await begin()
+  if (chosen !== 'off' && Notification.permission === 'granted') await enableNotifications()
 }
 
 /**
  * Requests permission and enables notifications. Must be called from a user gesture. Returns false if denied.
  */
-export async function allow(): Promise<boolean> {
+export async function requestPermission(): Promise<boolean> {
   if ((await Notification.requestPermission()) !== 'granted') return false
-  await begin()
+  await enableNotifications()
   return true
 }
 
-async function begin(): Promise<void> {
+async function enableNotifications(): Promise<void> {
   const { publicKey } = (await send({ command: 'push-key' })) as PushKey
-  const place = await subscribe(await navigator.serviceWorker.ready, publicKey).catch(() => null)
-  if (place !== null) await send({ command: 'push', subscription: place })
-  await setMode(place === null ? 'page' : 'push')
+  const subscription = await subscribe(await navigator.serviceWorker.ready, publicKey).catch(() => null)
+  if (subscription !== null) await send({ command: 'push', subscription: subscription })
+  await setMode(subscription === null ? 'page' : 'push')
 }
 
 export async function end(): Promise<void> {
@@ -78,19 +78,19 @@ export async function test(): Promise<void> {
 
 async function setMode(chosen: NotificationMode): Promise<void> {
   notificationMode.value = chosen
-  torrentChangeHook.hear =
+  torrentChangeHook.listener =
     chosen !== 'page'
       ? null
       : (before, after) => {
-          const notice = notificationFor(before, after)
-          if (notice !== null) void show(notice)
+          const notification = notificationFor(before, after)
+          if (notification !== null) void show(notification)
         }
   await write('preferences', 'notices', chosen)
 }
 
 /** Shows a toast if the tab is visible, otherwise a system notification. */
-async function show(notice: AgentNotification): Promise<void> {
-  const text = textOf(notice, lazyMessages.value.notices)
+async function show(notification: AgentNotification): Promise<void> {
+  const text = textOf(notification, lazyMessages.value.notificationTexts)
   if (text === null) return
   const { title, body, tag, address } = text
   if (document.visibilityState === 'visible') return showToast({ text: `${title}: ${body}` })

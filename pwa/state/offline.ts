@@ -4,7 +4,7 @@
 import { listen, resume } from './notifications.ts'
 import { linkState } from './store.ts'
 import { register } from '../worker/register.ts'
-import { TAKE_OVER } from '../worker/shared.ts'
+import { SKIP_WAITING } from '../worker/shared.ts'
 
 /** Name of the Web Lock that every tab in use holds in shared mode. */
 const IN_USE = 'in use'
@@ -42,7 +42,7 @@ async function activateUpdateIfIdle(registration: ServiceWorkerRegistration): Pr
   before?.release()
   await before?.done
   await navigator.locks.request(IN_USE, { ifAvailable: true }, (lock) => {
-    if (lock !== null && !isInUse()) registration.waiting?.postMessage(TAKE_OVER)
+    if (lock !== null && !isInUse()) registration.waiting?.postMessage(SKIP_WAITING)
   })
 }
 

@@ -6,7 +6,7 @@ import { signal } from '@preact/signals'
 import type { Command, CommandInput, ErrorCode, Reply, Results } from '@skep/wire/agent/control.ts'
 import { showKept, showToast } from './toast.ts'
 import { messages } from './preferences.ts'
-import { all, forget, type OutboxEntry, read, write } from '../storage/indexed-db.ts'
+import { all, remove, type OutboxEntry, read, write } from '../storage/indexed-db.ts'
 
 type Without<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never
 /** A command as the views submit it, without ID or key. */
@@ -23,7 +23,7 @@ export class CommandRejectedError extends Error {
  * reply.
  */
 export const showCommandError = ({ message }: Error): void =>
-  showToast({ text: messages.value.notDone(message) })
+  showToast({ text: messages.value.commandFailed(message) })
 
 type PendingCommand = { readonly waiting: OutboxEntry; settle(reply: Reply): void }
 
@@ -96,7 +96,7 @@ export function undoLastCommand(): void {
   const last = open.get(lastId)
   if (last === undefined || last.waiting.at <= Date.now()) return
   open.delete(lastId)
-  void forget('outbox', last.waiting.command.key!)
+  void remove('outbox', last.waiting.command.key!)
   updatePending()
 }
 
@@ -118,7 +118,7 @@ const toError = ({
 }: {
   readonly code: ErrorCode
   readonly message: string
-}): CommandRejectedError => new CommandRejectedError(code === 'unknown' ? messages.value.gone : message)
+}): CommandRejectedError => new CommandRejectedError(code === 'unknown' ? messages.value.torrentNotFound : message)
 
 /** Resends the pending commands in order after a reconnect. */
 export function resend(): void {
@@ -131,7 +131,7 @@ export function handleReply(reply: Reply): void {
   if (one === undefined) return
   open.delete(reply.id)
   const { key } = one.waiting.command
-  if (key !== undefined) void forget('outbox', key)
+  if (key !== undefined) void remove('outbox', key)
   progress.value = null
   updatePending()
   // The screen that sent the command may be closed by now, or the page reloaded.

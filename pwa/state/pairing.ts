@@ -2,10 +2,10 @@
 
 import { PAIRING_PATH, type PairingRefusal, type PairingReply, readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { deviceName } from '../model/device-name.ts'
-import type { Paired } from '../storage/indexed-db.ts'
+import type { PairedAgent } from '../storage/indexed-db.ts'
 
 /** The pairing result. `unreachable` means that the code was not delivered and can be tried again. */
-export type PairingResult = Paired | { readonly refused: PairingRefusal | 'unreachable' }
+export type PairingResult = PairedAgent | { readonly refused: PairingRefusal | 'unreachable' }
 
 /**
  * Redeems a pairing code. `given` is `CODE`, or `CODE.KEY` for an agent behind a relay. `known` lists the
@@ -13,16 +13,16 @@ export type PairingResult = Paired | { readonly refused: PairingRefusal | 'unrea
  * origin.
  */
 export async function redeemPairingCode(
-  given: string,
-  known: readonly Paired[],
-  away: boolean,
+  codeAndKey: string,
+  known: readonly PairedAgent[],
+  isServedByTracker: boolean,
 ): Promise<PairingResult> {
-  const [code = '', key] = given.split('.')
+  const [code = '', key] = codeAndKey.split('.')
   const id = key ?? 'own'
   const token = known.find((one) => one.id === id)?.token ?? null
   const request = { code, token, name: deviceName(navigator.userAgent) }
   try {
-    if (away || key !== undefined) return await throughCluster(request, key ?? null, ownAgentToken(known))
+    if (isServedByTracker || key !== undefined) return await pairThroughRelay(request, key ?? null, ownAgentToken(known))
     const response = await fetch(PAIRING_PATH, { method: 'POST', body: JSON.stringify(request) })
     if (!response.ok) return { refused: 'unreachable' }
     const reply = (await response.json()) as PairingReply
@@ -36,18 +36,18 @@ export async function redeemPairingCode(
  * Returns this browser's token for the agent at this origin, which proxies to its cluster, or null if there
  * is none.
  */
-const ownAgentToken = (known: readonly Paired[]): string | null =>
+const ownAgentToken = (known: readonly PairedAgent[]): string | null =>
   known.find(({ key }) => key === undefined)?.token ?? null
 
-async function throughCluster(
+async function pairThroughRelay(
   request: { code: string },
   key: string | null,
-  home: string | null,
+  ownToken: string | null,
 ): Promise<PairingResult> {
   const code = readPairingCode(request.code)
   if (code === null) return { refused: 'wrong' }
   const { pairBy } = await import('./relay-socket.ts')
-  const reply = await pairBy(code, key, request, home)
+  const reply = await pairBy(code, key, request, ownToken)
   if ('refused' in reply) return reply
   return { id: reply.key!, name: reply.agent ?? '', token: reply.token, key: reply.key! }
 }

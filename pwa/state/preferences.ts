@@ -15,7 +15,7 @@ export const messages = signal<Messages>(en)
 export const language = signal<Language>('en')
 export const theme = signal<Theme>('system')
 /** Data saver mode, with fewer and smaller updates. It defaults to the device's Save-Data setting. */
-export const saver = signal(false)
+export const dataSaverEnabled = signal(false)
 
 export async function openPreferences(): Promise<void> {
   const device = navigator.languages.map((each) => each.slice(0, 2)).find((each) => each in LANGUAGES)
@@ -23,7 +23,7 @@ export async function openPreferences(): Promise<void> {
     ['language', 'theme', 'saver'].map((key) => read('preferences', key)),
   )
   const { connection } = navigator as { connection?: { saveData?: boolean } }
-  saver.value = Boolean(storedSaver ?? connection?.saveData)
+  dataSaverEnabled.value = Boolean(storedSaver ?? connection?.saveData)
   await applyLanguage(
     ((storedLanguage ?? device) as Language) in LANGUAGES ? ((storedLanguage ?? device) as Language) : 'en',
   )
@@ -41,17 +41,17 @@ function applyTheme(chosen: Theme): void {
   document.documentElement.dataset.theme = chosen
 }
 
-export async function chooseLanguage(chosen: Language): Promise<void> {
+export async function setLanguage(chosen: Language): Promise<void> {
   await applyLanguage(chosen)
   await write('preferences', 'language', chosen)
 }
 
-export async function chooseTheme(chosen: Theme): Promise<void> {
+export async function setTheme(chosen: Theme): Promise<void> {
   applyTheme(chosen)
   await write('preferences', 'theme', chosen)
 }
 
-export async function chooseSaver(chosen: boolean): Promise<void> {
-  saver.value = chosen
+export async function setDataSaver(chosen: boolean): Promise<void> {
+  dataSaverEnabled.value = chosen
   await write('preferences', 'saver', chosen)
 }

@@ -28,7 +28,7 @@ const HANDSHAKE_TIMEOUT_MS = 15_000
  */
 type ClientHandshake = { readonly message: Uint8Array; finish(response: Uint8Array): Ciphers | null }
 
-function byKey(key: Uint8Array): ClientHandshake {
+function keyHandshake(key: Uint8Array): ClientHandshake {
   const { message, finish } = noiseInitiate(key, SESSION_PROLOGUE)
   return {
     message: Uint8Array.of(TARGET.key, ...key, ...message),
@@ -36,7 +36,7 @@ function byKey(key: Uint8Array): ClientHandshake {
   }
 }
 
-function byCode(code: string): ClientHandshake {
+function codeHandshake(code: string): ClientHandshake {
   const session = crypto.getRandomValues(new Uint8Array(SESSION_BYTES))
   const channel = new TextEncoder().encode(PAIRING_CHANNEL)
   const shared = share({ password: code, channel, session, isInitiator: true })
@@ -56,19 +56,19 @@ class RelayedSocket implements Socket {
   onmessage: Socket['onmessage'] = null
   onclose: Socket['onclose'] = null
   private readonly webSocket: WebSocket
-  private sealed: EncryptedChannel | null = null
+  private channel: EncryptedChannel | null = null
   private readonly handshakeTimer: number
 
   /**
    * `first` is the first encrypted message. `home` is this browser's token for the agent that served the web
    * UI and proxies to its cluster, or null if the cluster served it directly.
    */
-  constructor({ message, finish }: ClientHandshake, first: string, home: string | null) {
+  constructor({ message, finish }: ClientHandshake, first: string, ownToken: string | null) {
     const url = new URL(RELAY_PATH, location.href)
     url.protocol = location.protocol === 'https:' ? 'wss:' : 'ws:'
     const webSocket = new WebSocket(
       url,
-      home === null ? WEB_UI_PROTOCOL : [WEB_UI_PROTOCOL, tokenProtocol(home)],
+      ownToken === null ? WEB_UI_PROTOCOL : [WEB_UI_PROTOCOL, tokenProtocol(ownToken)],
     )
     this.webSocket = webSocket
     webSocket.binaryType = 'arraybuffer'
@@ -77,7 +77,7 @@ class RelayedSocket implements Socket {
     webSocket.onmessage = ({ data }) => {
       const bytes = new Uint8Array(data as ArrayBuffer)
       this.recordsReceived++
-      if (this.sealed !== null) return this.sealed.receive(bytes)
+      if (this.channel !== null) return this.channel.receive(bytes)
       clearTimeout(this.handshakeTimer)
       const ciphers = finish(bytes)
       if (ciphers === null) return webSocket.close()
@@ -91,7 +91,7 @@ class RelayedSocket implements Socket {
 
   private open(ciphers: Ciphers): void {
     this.readyState = WebSocket.OPEN
-    this.sealed = new EncryptedChannel({
+    this.channel = new EncryptedChannel({
       ciphers,
       maxMessageBytes: MAX_CONTROL_MESSAGE_BYTES,
       send: (record) => {
@@ -111,7 +111,7 @@ class RelayedSocket implements Socket {
   }
 
   send(text: string): void {
-    this.sealed?.send(text)
+    this.channel?.send(text)
   }
 
   close(): void {
@@ -120,8 +120,8 @@ class RelayedSocket implements Socket {
 }
 
 /** Connects to an agent by its public key, in the format of `keyText`. */
-export const dial = (key: string, token: string, home: string | null): Socket =>
-  new RelayedSocket(byKey(decodeKey(key)!), token, home)
+export const dial = (key: string, token: string, ownToken: string | null): Socket =>
+  new RelayedSocket(keyHandshake(decodeKey(key)!), token, ownToken)
 
 export type RelayedReply = PairingReply & { readonly key?: string; readonly agent?: string }
 
@@ -129,18 +129,18 @@ export type RelayedReply = PairingReply & { readonly key?: string; readonly agen
  * Pairs through the relay. `key` is the agent's key from a QR code's URL, or null to find the agent by code
  * alone.
  */
-export function pairBy(
+export function pairViaRelay(
   code: string,
   key: string | null,
   request: object,
-  home: string | null,
+  ownToken: string | null,
 ): Promise<RelayedReply> {
   const known = key === null ? null : decodeKey(key)
   return new Promise((resolve, reject) => {
     const socket = new RelayedSocket(
-      known === null ? byCode(code) : byKey(known),
+      known === null ? codeHandshake(code) : keyHandshake(known),
       JSON.stringify({ ...request, code }),
-      home,
+      ownToken,
     )
     socket.onmessage = ({ data }) => {
       const reply = JSON.parse(data as string) as RelayedReply

@@ -1,18 +1,18 @@
 // The torrents selected for a bulk action.
 
 import { signal } from '@preact/signals'
-import { shown } from './store.ts'
+import { visibleTorrents } from './store.ts'
 
 /** The selected infohashes, or null outside selection mode. */
-export const picked = signal<ReadonlySet<string> | null>(null)
+export const selectedTorrents = signal<ReadonlySet<string> | null>(null)
 let last = ''
 
 /** Toggles a torrent. With `through`, selects the visible range from the last clicked torrent to this one. */
-export function pick(infoHash: string, through = false): void {
-  const now = new Set(picked.value)
-  const ends = [shown.value.indexOf(last), shown.value.indexOf(infoHash)].sort((a, b) => a - b)
-  if (through && ends[0]! >= 0) for (const each of shown.value.slice(ends[0], ends[1]! + 1)) now.add(each)
+export function toggleSelected(infoHash: string, selectRange = false): void {
+  const now = new Set(selectedTorrents.value)
+  const bounds = [visibleTorrents.value.indexOf(last), visibleTorrents.value.indexOf(infoHash)].sort((a, b) => a - b)
+  if (selectRange && bounds[0]! >= 0) for (const each of visibleTorrents.value.slice(bounds[0], bounds[1]! + 1)) now.add(each)
   else if (!now.delete(infoHash)) now.add(infoHash)
   last = infoHash
-  picked.value = now
+  selectedTorrents.value = now
 }

@@ -4,14 +4,14 @@ import { batch, computed, type Signal, signal } from '@preact/signals'
 import type { AgentRow, Details, FromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
 import { handleReply, openOutbox, progress, resend } from './outbox.ts'
-import { left } from '../storage/view-state.ts'
-import { connectToOwnAgent, Link, type LinkState, type Socket } from './connection.ts'
-import { codeIn, type Route, routeOf } from '../model/route.ts'
-import { counts, labelsOf, mayMove, type Selection, select } from '../model/selection.ts'
+import { viewState } from '../storage/view-state.ts'
+import { connectToOwnAgent, AgentLink, type LinkState, type Socket } from './connection.ts'
+import { pairingCodeIn, type Route, routeOf } from '../model/route.ts'
+import { counts, labelsOf, affectsOrder, type Selection, select } from '../model/selection.ts'
 import { type TransferChanges, Transfers } from '../model/transfers.ts'
 import type { PairingResult } from './pairing.ts'
-import { saver } from './preferences.ts'
-import { all, forget, type Paired, read, write } from '../storage/indexed-db.ts'
+import { dataSaverEnabled } from './preferences.ts'
+import { all, remove, type PairedAgent, read, write } from '../storage/indexed-db.ts'
 
 /** Minimum interval between writes of the cached state, in milliseconds. */
 const CACHE_INTERVAL_MS = 5000
@@ -19,26 +19,26 @@ const CACHE_INTERVAL_MS = 5000
 const CACHE_INTERVAL_PER_TORRENT_MS = 10
 
 export const route = signal<Route>(routeOf(location.hash))
-export const paired = signal<Paired | null>(null)
+export const paired = signal<PairedAgent | null>(null)
 export const linkState = signal<LinkState>('connecting')
 export type PairingFailure = Extract<PairingResult, { refused: string }>['refused']
 /** The reason why this browser was rejected, or null. */
-export const refusal = signal<PairingFailure | 'revoked' | null>(null)
+export const rejectionReason = signal<PairingFailure | 'revoked' | null>(null)
 /** Unix time in milliseconds of the cached state being shown, or null if the state is live. */
 export const staleSince = signal<number | null>(null)
 export const agent = signal<AgentRow | null>(null)
 export const selection = signal<Selection>({
   ...{ filter: 'all', order: 'added', search: '', label: null },
-  ...left.selection,
+  ...viewState.selection,
 })
 selection.subscribe((chosen) => {
-  left.selection = chosen
+  viewState.selection = chosen
 })
 export const details = signal<Details | null>(null)
 
 /** Hook for torrent changes, set when the web UI raises notifications itself (notifications.ts). */
-export const torrentChangeHook: { hear: ((before: TorrentRow, after: TorrentRow) => void) | null } = {
-  hear: null,
+export const torrentChangeHook: { listener: ((before: TorrentRow, after: TorrentRow) => void) | null } = {
+  listener: null,
 }
 
 const transfers = new Transfers()
@@ -50,7 +50,7 @@ export const allLabels = computed(() => {
   version.value
   return labelsOf(transfers.torrents.values())
 })
-export const shown = computed(() => {
+export const visibleTorrents = computed(() => {
   version.value
   const chosen = selection.value
   // Ignore a label filter that no torrent matches any more.
@@ -71,46 +71,46 @@ export const rowOf = (infoHash: string): Signal<TorrentRow> | undefined => rows.
 /** True if a tracker serves the web UI, in which case agents are reached only through its relay. */
 export const isServedByTracker = location.pathname === AGENTS_PATH
 /** Returns the paired agents that can be used from this origin. */
-export const agents = async (): Promise<Paired[]> =>
+export const agents = async (): Promise<PairedAgent[]> =>
   // On a tracker's origin, the cluster UI stores its own token in the same place.
   (await all('agents')).filter(({ key }) => !isServedByTracker || key !== undefined)
 
 /** Returns an agent's display name, falling back to the host name or a key prefix. */
-export const nameOf = ({ name, key }: Paired): string =>
+export const nameOf = ({ name, key }: PairedAgent): string =>
   name || (key === undefined ? location.hostname : key.slice(0, 6))
 /** True if more than one agent is paired. */
 export const hasSeveralAgents = signal(false)
 
-let link: Link | null = null
+let link: AgentLink | null = null
 let cachedAt = 0
 
 /** Starts the app: handles a token or pairing code in the URL, or else connects to the last used agent. */
-export async function begin(): Promise<void> {
+export async function start(): Promise<void> {
   addEventListener('hashchange', () => {
     if (!pairFromFragment(location.hash)) route.value = routeOf(location.hash)
   })
   if (pairFromFragment(location.hash)) return
-  const given = /^#token=([\w-]+)$/.exec(location.hash)?.[1]
-  if (given !== undefined) {
+  const token = /^#token=([\w-]+)$/.exec(location.hash)?.[1]
+  if (token !== undefined) {
     history.replaceState(null, '', '#/transfers')
     route.value = routeOf('')
-    await pair({ id: 'own', name: '', token: given })
+    await pair({ id: 'own', name: '', token: token })
     return
   }
   const known = await agents()
   hasSeveralAgents.value = known.length > 1
   const last = await read('preferences', 'agent')
-  const one = known.find(({ id }) => id === last) ?? known[0]
-  if (one !== undefined) await connect(one)
+  const pairedAgent = known.find(({ id }) => id === last) ?? known[0]
+  if (pairedAgent !== undefined) await connect(pairedAgent)
   else linkState.value = 'refused'
 }
 
 /** Switches to another agent. It reloads the app, so that no state carries over. */
-export async function choose(id: string, address = '#/transfers'): Promise<void> {
+export async function switchAgent(id: string, address = '#/transfers'): Promise<void> {
   await write('preferences', 'agent', id)
   history.replaceState(null, '', address)
-  left.top = 0
-  delete left.selection
+  viewState.top = 0
+  delete viewState.selection
   location.reload()
 }
 
@@ -122,7 +122,7 @@ export const triedCode = signal('')
  * and `refusal`.
  */
 export function pairFromFragment(fragment: string): boolean {
-  const code = codeIn(fragment)
+  const code = pairingCodeIn(fragment)
   if (code === null) return false
   history.replaceState(null, '', '#/transfers')
   route.value = routeOf('')
@@ -140,69 +140,69 @@ export async function pairWithCode(code: string): Promise<PairingFailure | null>
     await pair(result)
     return null
   }
-  if (linkState.value !== 'open') refusal.value = result.refused
+  if (linkState.value !== 'open') rejectionReason.value = result.refused
   // The user may have reopened an old pairing URL and be paired already.
   if (known.length === 0) linkState.value = 'refused'
   else if (paired.value === null) await connect(known[0]!)
   return result.refused
 }
 
-export async function pair(one: Paired): Promise<void> {
-  await write('agents', one.id, one)
-  if (paired.value !== null && paired.value.id !== one.id) return await choose(one.id)
-  await write('preferences', 'agent', one.id)
-  await connect(one)
+export async function pair(pairedAgent: PairedAgent): Promise<void> {
+  await write('agents', pairedAgent.id, pairedAgent)
+  if (paired.value !== null && paired.value.id !== pairedAgent.id) return await switchAgent(pairedAgent.id)
+  await write('preferences', 'agent', pairedAgent.id)
+  await connect(pairedAgent)
 }
 
-async function connect(one: Paired): Promise<void> {
+async function connect(pairedAgent: PairedAgent): Promise<void> {
   link?.end()
-  const last = await read('states', one.id)
+  const last = await read('states', pairedAgent.id)
   if (last !== undefined && agent.value === null)
     batch(() => {
-      applyChanges(transfers.remember(last.agent, last.torrents))
+      applyChanges(transfers.loadCached(last.agent, last.torrents))
       staleSince.value = last.at
     })
-  await openOutbox(one.id, (command) => link?.send(command) ?? false)
+  await openOutbox(pairedAgent.id, (command) => link?.send(command) ?? false)
   // Screens may send commands from here on.
-  paired.value = one
-  link = new Link(await dialer(one), { heard, changed })
+  paired.value = pairedAgent
+  link = new AgentLink(await dialer(pairedAgent), { onMessage, onStateChange: changed })
 }
 
 /** Returns a function that opens a socket to the agent. */
-export async function dialer({ key, token }: Paired): Promise<() => Socket> {
+export async function dialer({ key, token }: PairedAgent): Promise<() => Socket> {
   if (key === undefined) return () => connectToOwnAgent(token)
   const { dial } = await import('./relay-socket.ts')
-  const home = (await agents()).find((one) => one.key === undefined)?.token ?? null
-  return () => dial(key, token, home)
+  const ownToken = (await agents()).find((pairedAgent) => pairedAgent.key === undefined)?.token ?? null
+  return () => dial(key, token, ownToken)
 }
 
 function changed(state: LinkState): void {
   linkState.value = state
   if (state !== 'refused') return
   // Delete the cached state, so that a lost phone shows nothing after it is revoked.
-  refusal.value ??= 'revoked'
+  rejectionReason.value ??= 'revoked'
   agent.value = null
-  void forget('states', paired.value!.id)
+  void remove('states', paired.value!.id)
 }
 
 /** Returns the `dataSaver` field only when needed, because older agents do not know it. */
-const dataSaver = (): { dataSaver?: true } => (saver.value ? { dataSaver: true } : {})
+const dataSaver = (): { dataSaver?: true } => (dataSaverEnabled.value ? { dataSaver: true } : {})
 
 function subscribe(): void {
   link?.send({ id: 0, command: 'subscribe', ...dataSaver() })
 }
 
-function heard(message: FromAgent): void {
+function onMessage(message: FromAgent): void {
   switch (message.kind) {
     case 'welcome':
-      refusal.value = null
+      rejectionReason.value = null
       subscribe()
       resend()
       watchCurrentTorrent()
       return
     case 'state':
     case 'patch': {
-      const taken = transfers.take(message)
+      const taken = transfers.apply(message)
       if (taken === null) subscribe()
       else
         batch(() => {
@@ -240,10 +240,10 @@ function applyChanges({ changed, removed }: TransferChanges): void {
   for (const infoHash of changed) {
     const row = transfers.torrents.get(infoHash)!
     const known = rows.get(infoHash)
-    moved ||= known === undefined || mayMove(known.peek(), row, order)
+    moved ||= known === undefined || affectsOrder(known.peek(), row, order)
     if (known === undefined) rows.set(infoHash, signal(row))
     else {
-      torrentChangeHook.hear?.(known.peek(), row)
+      torrentChangeHook.listener?.(known.peek(), row)
       known.value = row
     }
   }
@@ -271,7 +271,7 @@ function watchCurrentTorrent(): void {
   link?.send({ id: 0, command: 'watch', torrent, ...dataSaver() })
 }
 route.subscribe(watchCurrentTorrent)
-saver.subscribe(() => {
+dataSaverEnabled.subscribe(() => {
   subscribe()
   watchCurrentTorrent()
 })

@@ -23,7 +23,7 @@ export function showToast(next: Toast): void {
 export const keptFiles = signal<KeptFiles | null>(null)
 
 export function showKept({ kept, keptCount }: KeptFiles): void {
-  const shown = keptFiles.value ?? { kept: [], keptCount: 0 }
+  const previous = keptFiles.value ?? { kept: [], keptCount: 0 }
   if (keptCount > 0)
-    keptFiles.value = { kept: [...shown.kept, ...kept], keptCount: shown.keptCount + keptCount }
+    keptFiles.value = { kept: [...previous.kept, ...kept], keptCount: previous.keptCount + keptCount }
 }

@@ -7,7 +7,7 @@ import type { AgentRow, CommandInput, TorrentRow } from '@skep/wire/agent/contro
 import { type DBSchema, type IDBPDatabase, openDB } from 'idb'
 
 /** An agent that this browser is paired with. */
-export type Paired = {
+export type PairedAgent = {
   /** An ID that is local to this browser. */
   readonly id: string
   readonly name: string
@@ -28,7 +28,7 @@ export type LastState = {
 export type OutboxEntry = { readonly agent: string; readonly at: number; readonly command: CommandInput }
 
 interface Schema extends DBSchema {
-  agents: { key: string; value: Paired }
+  agents: { key: string; value: PairedAgent }
   states: { key: string; value: LastState }
   outbox: { key: string; value: OutboxEntry }
   preferences: { key: string; value: unknown }
@@ -66,6 +66,6 @@ export async function write<S extends Store>(
   await (await opened())?.put(store, value, key).catch(() => {})
 }
 
-export async function forget(store: Store, key: string): Promise<void> {
+export async function remove(store: Store, key: string): Promise<void> {
   await (await opened())?.delete(store, key).catch(() => {})
 }

@@ -4,7 +4,7 @@ import type { Selection } from '../model/selection.ts'
 
 const KEY = 'left'
 
-export const left: { top: number; selection?: Selection } = { top: 0, ...read() }
+export const viewState: { top: number; selection?: Selection } = { top: 0, ...read() }
 
 function read(): object | null {
   try {
@@ -16,7 +16,7 @@ function read(): object | null {
 
 addEventListener('pagehide', () => {
   try {
-    sessionStorage.setItem(KEY, JSON.stringify(left))
+    sessionStorage.setItem(KEY, JSON.stringify(viewState))
   } catch {
     // Without session storage, the list starts at the top.
   }

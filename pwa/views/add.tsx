@@ -5,8 +5,8 @@ import type { Added } from '@skep/wire/agent/control.ts'
 import { linkLabel } from '@skep/wire/bittorrent/source-list.ts'
 import { useState } from 'preact/hooks'
 import { send } from '../state/outbox.ts'
-import { given as files } from '../state/launch.ts'
-import { addressOf } from '../model/route.ts'
+import { pendingFiles as files } from '../state/launch.ts'
+import { fragmentOf } from '../model/route.ts'
 import { type LinkSource, type Source, sourcesOf } from '../model/source.ts'
 import { Icon } from '../components/icon.tsx'
 import { Switch } from '../components/switch.tsx'
@@ -16,10 +16,10 @@ import '../styles/screens.css'
 /** The agent's limit for a .torrent file. */
 const MAX_TORRENT_MIB = 32
 
-export function Add({ given }: { given: string }) {
+export function Add({ prefill }: { prefill: string }) {
   const waiting = files.value
-  const w = messages.value
-  const [text, setText] = useState(given)
+  const t = messages.value
+  const [text, setText] = useState(prefill)
   const [problem, setProblem] = useState('')
   const [choose, setChoose] = useState(false)
   const add = async (inputs: readonly Input[]): Promise<void> => {
@@ -35,13 +35,13 @@ export function Add({ given }: { given: string }) {
     const lines = failed.map(
       ({ input, reason }) => `${input instanceof File ? input.name : linkLabel(linkOf(input))}: ${reason}`,
     )
-    setProblem([...(added.length > 0 ? [w.addedSome(added.length, inputs.length)] : []), ...lines].join('\n'))
+    setProblem([...(added.length > 0 ? [t.addedCount(added.length, inputs.length)] : []), ...lines].join('\n'))
   }
   const submit = (event: Event): void => {
     event.preventDefault()
     if (waiting.length > 0) return void addFiles(waiting)
     const sources = sourcesOf(text)
-    if (sources.length === 0) setProblem(w.magnetOrUrl)
+    if (sources.length === 0) setProblem(t.magnetOrUrl)
     else void add(sources)
   }
   const addFiles = async (chosen: Iterable<File>): Promise<void> => {
@@ -50,10 +50,10 @@ export function Add({ given }: { given: string }) {
   }
   return (
     <form class="add" aria-labelledby="title" onSubmit={submit}>
-      <h1 id="title">{w.addTorrent}</h1>
-      {waiting.length === 0 ? null : <p class="note">{w.torrentFiles(waiting.length)}</p>}
+      <h1 id="title">{t.addTorrent}</h1>
+      {waiting.length === 0 ? null : <p class="note">{t.torrentFiles(waiting.length)}</p>}
       <label hidden={waiting.length > 0}>
-        {w.magnetOrUrl}
+        {t.magnetOrUrl}
         <textarea
           rows={4}
           value={text}
@@ -67,13 +67,13 @@ export function Add({ given }: { given: string }) {
       <p id="problem" class="problem" role="alert">
         {problem}
       </p>
-      <Switch name={w.chooseFiles} on={choose} turn={setChoose} />
+      <Switch name={t.chooseFiles} on={choose} onChange={setChoose} />
       <button type="submit" class="main">
-        <Icon name="down" /> {w.download}
+        <Icon name="down" /> {t.download}
       </button>
-      <Pick take={addFiles} />
+      <FilePicker onFiles={addFiles} />
       <a class="pick" href="#/publish">
-        <Icon name="up" /> {w.publish}
+        <Icon name="up" /> {t.publish}
       </a>
     </form>
   )
@@ -100,11 +100,11 @@ async function addAll(inputs: readonly Input[], start: 'now' | 'metadata') {
 /** Returns the address of the screen that shows them. */
 function screenOf([first, second]: readonly Added[]): string {
   return first === undefined || second !== undefined
-    ? addressOf({ screen: 'transfers' })
-    : addressOf({ screen: 'torrent', infoHash: first.infoHash, tab: 'files' })
+    ? fragmentOf({ screen: 'transfers' })
+    : fragmentOf({ screen: 'torrent', infoHash: first.infoHash, tab: 'files' })
 }
 
-function Pick({ take }: { take: (files: Iterable<File>) => unknown }) {
+function FilePicker({ onFiles }: { onFiles: (files: Iterable<File>) => unknown }) {
   return (
     <label class="pick">
       <Icon name="file" /> {messages.value.chooseFile}
@@ -112,7 +112,7 @@ function Pick({ take }: { take: (files: Iterable<File>) => unknown }) {
         type="file"
         multiple
         accept=".torrent,application/x-bittorrent"
-        onChange={({ currentTarget }) => void take(currentTarget.files ?? [])}
+        onChange={({ currentTarget }) => void onFiles(currentTarget.files ?? [])}
       />
     </label>
   )

@@ -4,15 +4,15 @@
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { codeIn } from '../model/route.ts'
+import { pairingCodeIn } from '../model/route.ts'
 import { Icon } from '../components/icon.tsx'
 import { messages } from '../state/preferences.ts'
-import { forget, type Paired, read, write } from '../storage/indexed-db.ts'
-import { agent, agents, choose, isServedByTracker, nameOf, paired, pairWithCode } from '../state/store.ts'
+import { remove, type PairedAgent, read, write } from '../storage/indexed-db.ts'
+import { agent, agents, switchAgent, isServedByTracker, nameOf, paired, pairWithCode } from '../state/store.ts'
 
 export function Agents() {
-  const w = messages.value
-  const [known, setKnown] = useState<readonly Paired[]>([])
+  const t = messages.value
+  const [known, setKnown] = useState<readonly PairedAgent[]>([])
   const [origins, setOrigins] = useState<readonly string[]>([])
   const [said, setInput] = useState('')
   const [problem, setProblem] = useState('')
@@ -27,13 +27,13 @@ export function Agents() {
     event.preventDefault()
     const text = said.trim()
     const url = addressIn(text)
-    const here = relayCodeIn(text, url)
+    const relayCode = relayCodeIn(text, url)
     // An agent behind a relay can be paired from here if this origin leads to a cluster.
-    if (here !== null && (isServedByTracker || agent.value?.cluster)) {
-      const refused = await pairWithCode(here)
-      return setProblem(refused === null ? '' : w.pairProblems[refused])
+    if (relayCode !== null && (isServedByTracker || agent.value?.cluster)) {
+      const refused = await pairWithCode(relayCode)
+      return setProblem(refused === null ? '' : t.pairingErrors[refused])
     }
-    if (url === null || url.origin === location.origin) return setProblem(w.noAgentAddress)
+    if (url === null || url.origin === location.origin) return setProblem(t.invalidAgentAddress)
     await saveOrigins([...new Set([...origins, url.origin])])
     // Keep the fragment, so that the other agent's web UI receives the pairing code.
     location.href = `${url.origin}${url.pathname}${url.hash}`
@@ -41,26 +41,26 @@ export function Agents() {
   return (
     <form class="add" onSubmit={(event) => void add(event)}>
       <fieldset>
-        <legend>{w.agents}</legend>
+        <legend>{t.agents}</legend>
         <ul class="devices">
           {known.map((one) => (
-            <PairedAgentRow key={one.id} one={one} forgotten={refresh} />
+            <PairedAgentRow key={one.id} pairedAgent={one} onRemoved={refresh} />
           ))}
           {origins.map((origin) => (
             <OtherOriginRow
               key={origin}
               origin={origin}
-              forget={() => void saveOrigins(origins.filter((each) => each !== origin))}
+              onRemove={() => void saveOrigins(origins.filter((each) => each !== origin))}
             />
           ))}
         </ul>
         {known.length > 1 && (
           <p>
-            <a href="#/agents">{w.allAgents}</a>
+            <a href="#/agents">{t.allAgents}</a>
           </p>
         )}
         <label>
-          {w.agentAddress}
+          {t.agentAddress}
           <input
             value={said}
             required
@@ -74,33 +74,33 @@ export function Agents() {
         <p class="problem" role="alert">
           {problem}
         </p>
-        <button type="submit">{w.openAgent}</button>
+        <button type="submit">{t.openAgent}</button>
       </fieldset>
     </form>
   )
 }
 
 /** An agent that is paired on this origin. */
-function PairedAgentRow({ one, forgotten }: { one: Paired; forgotten: () => void }) {
-  const w = messages.value
-  const name = nameOf(one)
-  const isShown = one.id === paired.value?.id
+function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; onRemoved: () => void }) {
+  const t = messages.value
+  const name = nameOf(pairedAgent)
+  const isShown = pairedAgent.id === paired.value?.id
   return (
     <li>
       <span>
         <bdi>{name}</bdi>
-        {isShown ? <small>{w.shownNow}</small> : null}
+        {isShown ? <small>{t.currentAgent}</small> : null}
       </span>
       {isShown ? null : (
         <span class="actions">
-          <button type="button" aria-label={`${w.show}: ${name}`} onClick={() => void choose(one.id)}>
-            {w.show}
+          <button type="button" aria-label={`${t.show}: ${name}`} onClick={() => void switchAgent(pairedAgent.id)}>
+            {t.show}
           </button>
           <button
             type="button"
             class="round"
-            aria-label={`${w.remove}: ${name}`}
-            onClick={() => void forget('agents', one.id).then(forgotten)}
+            aria-label={`${t.remove}: ${name}`}
+            onClick={() => void remove('agents', pairedAgent.id).then(onRemoved)}
           >
             <Icon name="remove" />
           </button>
@@ -111,10 +111,10 @@ function PairedAgentRow({ one, forgotten }: { one: Paired; forgotten: () => void
 }
 
 /** A link to an agent on another origin. */
-const OtherOriginRow = ({ origin, forget }: { origin: string; forget: () => void }) => (
+const OtherOriginRow = ({ origin, onRemove }: { origin: string; onRemove: () => void }) => (
   <li>
     <a href={origin}>{origin.replace(/^https?:\/\//, '')}</a>
-    <button type="button" class="round" aria-label={`${messages.value.remove}: ${origin}`} onClick={forget}>
+    <button type="button" class="round" aria-label={`${messages.value.remove}: ${origin}`} onClick={onRemove}>
       <Icon name="remove" />
     </button>
   </li>
@@ -125,9 +125,9 @@ const OtherOriginRow = ({ origin, forget }: { origin: string; forget: () => void
  * invalid.
  */
 function addressIn(text: string): URL | null {
-  const whole = /^https?:\/\//i.test(text)
-  const url = URL.parse(whole ? text : `http://${text}`)
-  if (url !== null && !whole && url.port === '') url.port = String(CONTROL_PORT)
+  const hasScheme = /^https?:\/\//i.test(text)
+  const url = URL.parse(hasScheme ? text : `http://${text}`)
+  if (url !== null && !hasScheme && url.port === '') url.port = String(CONTROL_PORT)
   return url
 }
 
@@ -136,6 +136,6 @@ const savedOrigins = async (): Promise<string[]> => ((await read('preferences', 
 /** Returns the pairing code of an agent behind a relay, from typed text or its URL, or null. */
 function relayCodeIn(text: string, url: URL | null): string | null {
   if (isServedByTracker && readPairingCode(text) !== null) return text
-  const code = url === null ? null : codeIn(url.hash)
+  const code = url === null ? null : pairingCodeIn(url.hash)
   return code?.includes('.') ? code : null
 }

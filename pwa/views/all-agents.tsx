@@ -4,7 +4,7 @@
 import { signal } from '@preact/signals'
 import type { FromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { Link, type LinkState } from '../state/connection.ts'
+import { AgentLink, type LinkState } from '../state/connection.ts'
 import { selectAcrossAgents } from '../model/all-agents.ts'
 import { bytes, percent, rate } from '../model/format.ts'
 import { hasProblem } from '../model/selection.ts'
@@ -13,8 +13,8 @@ import { showToast } from '../state/toast.ts'
 import { Icon } from '../components/icon.tsx'
 import { List } from '../components/list.tsx'
 import { language, messages } from '../state/preferences.ts'
-import { type Paired, read } from '../storage/indexed-db.ts'
-import { agents, choose, dialer, nameOf } from '../state/store.ts'
+import { type PairedAgent, read } from '../storage/indexed-db.ts'
+import { agents, switchAgent, dialer, nameOf } from '../state/store.ts'
 import '../styles/screens.css'
 
 const ROW_REM = 5.25
@@ -22,72 +22,72 @@ const ROW_REM = 5.25
 const FIRST_ID = 1
 
 type AgentConnection = {
-  readonly paired: Paired
+  readonly paired: PairedAgent
   readonly transfers: Transfers
   state: LinkState
-  link: Link | null
+  link: AgentLink | null
 }
 
 /** Incremented on every update, to trigger a render. */
 const version = signal(0)
 
-async function connectAgent(paired: Paired): Promise<AgentConnection> {
+async function connectAgent(paired: PairedAgent): Promise<AgentConnection> {
   const known: AgentConnection = { paired, transfers: new Transfers(), state: 'connecting', link: null }
   const last = await read('states', paired.id)
-  if (last !== undefined) known.transfers.remember(last.agent, last.torrents)
-  const heard = (message: FromAgent): void => {
+  if (last !== undefined) known.transfers.loadCached(last.agent, last.torrents)
+  const onMessage = (message: FromAgent): void => {
     if (message.kind === 'welcome') known.link?.send({ id: 0, command: 'subscribe' })
     else if (message.kind === 'state' || message.kind === 'patch') {
-      if (known.transfers.take(message) === null) known.link?.send({ id: 0, command: 'subscribe' })
+      if (known.transfers.apply(message) === null) known.link?.send({ id: 0, command: 'subscribe' })
       version.value++
     } else if (message.kind === 'reply' && 'error' in message) showToast({ text: message.error.message })
   }
-  const changed = (state: LinkState): void => {
+  const onStateChange = (state: LinkState): void => {
     known.state = state
     version.value++
   }
-  known.link = new Link(await dialer(paired), { heard, changed })
+  known.link = new AgentLink(await dialer(paired), { onMessage, onStateChange })
   return known
 }
 
 export function AllAgents() {
-  const w = messages.value
+  const t = messages.value
   const [all, setAll] = useState<readonly AgentConnection[]>([])
   const [only, setOnly] = useState('')
   const [search, setSearch] = useState('')
   useEffect(() => {
-    let isGone = false
+    let isUnmounted = false
     const opening = agents().then((paired) => Promise.all(paired.map(connectAgent)))
-    void opening.then((opened) => isGone || setAll(opened))
+    void opening.then((opened) => isUnmounted || setAll(opened))
     return () => {
-      isGone = true
+      isUnmounted = true
       void opening.then((opened) => {
         for (const { link } of opened) link?.end()
       })
     }
   }, [])
   version.value
-  const shown = all.filter(({ paired }) => only === '' || paired.id === only)
+  const visible = all.filter(({ paired }) => only === '' || paired.id === only)
   const rows = selectAcrossAgents(
-    new Map(shown.map(({ paired, transfers }) => [paired.id, transfers.torrents])),
+    new Map(visible.map(({ paired, transfers }) => [paired.id, transfers.torrents])),
     { filter: 'all', order: 'added', search },
   )
   const byKey = new Map(rows.map((owned) => [`${owned.agent}/${owned.row.infoHash}`, owned]))
   return (
     <section aria-labelledby="title">
-      <h1 id="title">{w.allAgents}</h1>
+      <h1 id="title">{t.allAgents}</h1>
       <div class="choice">
         <label class="search">
           <Icon name="search" />
           <input
             type="search"
             value={search}
-            placeholder={w.search}
-            aria-label={w.search}
+            placeholder={t.search}
+            aria-label={t.search}
             onInput={({ currentTarget }) => setSearch(currentTarget.value)}
           />
         </label>
-        <fieldset class="chips" aria-label={w.agents}>
+        <fieldset class="chips" aria-label={t.agents}>
           {all.map(({ paired, transfers, state }) => (
             <button
               key={paired.id}
@@ -97,22 +97,22 @@ export function AllAgents() {
             >
               <bdi>{nameOf(paired)}</bdi>{' '}
               <small>
-                {state === 'open' ? transfers.torrents.size : state === 'refused' ? w.isOut : w.offline}
+                {state === 'open' ? transfers.torrents.size : state === 'refused' ? t.agentRevoked : t.offline}
               </small>
             </button>
           ))}
         </fieldset>
       </div>
       {rows.length === 0 ? (
-        <p class="nothing">{search === '' ? w.emptyTitle : w.nothingFound}</p>
+        <p class="nothing">{search === '' ? t.emptyTitle : t.noResults}</p>
       ) : (
         <List
           keys={[...byKey.keys()]}
           rem={ROW_REM}
-          label={w.allAgents}
+          label={t.allAgents}
           row={(key) => {
             const { agent, row } = byKey.get(key)!
-            return <Row known={all.find(({ paired }) => paired.id === agent)!} row={row} />
+            return <Row connection={all.find(({ paired }) => paired.id === agent)!} row={row} />
           }}
         />
       )}
@@ -120,16 +120,16 @@ export function AllAgents() {
   )
 }
 
-function Row({ known, row }: { known: AgentConnection; row: TorrentRow }) {
-  const w = messages.value
+function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow }) {
+  const t = messages.value
   const locale = language.value
-  const { paired, link, state } = known
+  const { paired, link, state } = connection
   const isStopped = row.state === 'paused' || row.state === 'failed'
   const name = row.name || row.infoHash
-  const facts = [
-    row.problem ?? w.state[row.state],
+  const details = [
+    row.problem ?? t.state[row.state],
     row.progress < 1
-      ? w.of(percent(row.progress, locale), bytes(row.sizeBytes, locale))
+      ? t.partOfTotal(percent(row.progress, locale), bytes(row.sizeBytes, locale))
       : bytes(row.sizeBytes, locale),
     row.downBytesPerSecond > 0 ? `↓ ${rate(row.downBytesPerSecond, locale)}` : '',
     row.upBytesPerSecond > 0 ? `↑ ${rate(row.upBytesPerSecond, locale)}` : '',
@@ -140,7 +140,7 @@ function Row({ known, row }: { known: AgentConnection; row: TorrentRow }) {
         type="button"
         class="round"
         disabled={state !== 'open'}
-        aria-label={`${isStopped ? w.resume : w.pause}: ${name}, ${nameOf(paired)}`}
+        aria-label={`${isStopped ? t.resume : t.pause}: ${name}, ${nameOf(paired)}`}
         onClick={() =>
           link?.send({ id: FIRST_ID, command: isStopped ? 'resume' : 'pause', torrents: [row.infoHash] })
         }
@@ -151,14 +151,14 @@ function Row({ known, row }: { known: AgentConnection; row: TorrentRow }) {
         href={`#/torrent/${row.infoHash}`}
         onClick={(event) => {
           event.preventDefault()
-          void choose(paired.id, `#/torrent/${row.infoHash}`)
+          void switchAgent(paired.id, `#/torrent/${row.infoHash}`)
         }}
       >
         <bdi class="name">{name}</bdi>
-        <progress value={row.progress} max={1} aria-label={w.orders.progress} />
+        <progress value={row.progress} max={1} aria-label={t.orders.progress} />
         <span class="facts">
           <bdi class="whose">{nameOf(paired)}</bdi>
-          {facts
+          {details
             .filter((fact) => fact !== '')
             .map((fact) => (
               <span key={fact}>{fact}</span>

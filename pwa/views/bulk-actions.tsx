@@ -7,43 +7,43 @@ import { Icon } from '../components/icon.tsx'
 import { Labels } from '../components/forms/labels.tsx'
 import { Rate } from '../components/forms/rate.tsx'
 import { Remove } from '../components/remove.tsx'
-import { picked } from '../state/selected.ts'
+import { selectedTorrents } from '../state/selected.ts'
 import { messages } from '../state/preferences.ts'
-import { rowOf, shown } from '../state/store.ts'
+import { rowOf, visibleTorrents } from '../state/store.ts'
 import '../styles/screens.css'
 
 export function BulkActions() {
-  const w = messages.value
-  const rows = [...(picked.value ?? [])].flatMap((infoHash) => rowOf(infoHash)?.value ?? [])
+  const t = messages.value
+  const rows = [...(selectedTorrents.value ?? [])].flatMap((infoHash) => rowOf(infoHash)?.value ?? [])
   const torrents = rows.map(({ infoHash }) => infoHash)
   const limit = (rates: { down?: number | null; up?: number | null }): void =>
     void send({ command: 'limit', torrents, ...rates }).catch(showCommandError)
   return (
-    <section class="picked" aria-label={w.select}>
+    <section class="picked" aria-label={t.select}>
       <div class="field">
-        <strong role="status">{w.picked(rows.length)}</strong>
-        <button type="button" onClick={() => (picked.value = new Set(shown.value))}>
-          {w.filter.all}
+        <strong role="status">{t.selectedCount(rows.length)}</strong>
+        <button type="button" onClick={() => (selectedTorrents.value = new Set(visibleTorrents.value))}>
+          {t.filter.all}
         </button>
-        <button type="button" class="round" aria-label={w.close} onClick={() => (picked.value = null)}>
+        <button type="button" class="round" aria-label={t.close} onClick={() => (selectedTorrents.value = null)}>
           <Icon name="close" />
         </button>
       </div>
       <div class="actions">
-        <ActionButton command="resume" name={w.resume} torrents={torrents} />
-        <ActionButton command="pause" name={w.pause} torrents={torrents} />
-        <ActionButton command="verify" name={w.verify} torrents={torrents} />
+        <ActionButton command="resume" name={t.resume} torrents={torrents} />
+        <ActionButton command="pause" name={t.pause} torrents={torrents} />
+        <ActionButton command="verify" name={t.verify} torrents={torrents} />
         <Remove
           torrents={torrents}
-          name={rows.length === 1 ? rows[0]!.name : w.picked(rows.length)}
-          done={() => (picked.value = null)}
+          name={rows.length === 1 ? rows[0]!.name : t.selectedCount(rows.length)}
+          onDone={() => (selectedTorrents.value = null)}
         />
       </div>
       {rows.length === 0 ? null : (
         <>
           <Labels torrents={torrents} labels={[...new Set(rows.flatMap(({ labels }) => labels))]} />
-          <Rate name={w.down} value={common(rows, 'downLimit')} choose={(down) => limit({ down })} />
-          <Rate name={w.up} value={common(rows, 'upLimit')} choose={(up) => limit({ up })} />
+          <Rate name={t.down} value={common(rows, 'downLimit')} onChange={(down) => limit({ down })} />
+          <Rate name={t.up} value={common(rows, 'upLimit')} onChange={(up) => limit({ up })} />
         </>
       )}
     </section>

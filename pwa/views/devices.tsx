@@ -10,7 +10,7 @@ import { language, messages } from '../state/preferences.ts'
 import { isServedByTracker, paired } from '../state/store.ts'
 
 export function Devices() {
-  const w = messages.value
+  const t = messages.value
   const [devices, know] = useState<readonly DeviceRow[]>([])
   const refresh = (): void =>
     void send({ command: 'devices' })
@@ -19,47 +19,47 @@ export function Devices() {
   useEffect(refresh, [])
   return (
     <fieldset>
-      <legend>{w.devices}</legend>
+      <legend>{t.devices}</legend>
       <ul class="devices">
         {devices.map((device) => (
           <li key={device.name}>
             <span>
               <bdi>{device.name}</bdi>
-              {device.current ? ` (${w.thisDevice})` : ''}
-              <small>{device.connected ? w.connected : w.seen(when(device.seenAt))}</small>
+              {device.current ? ` (${t.thisDevice})` : ''}
+              <small>{device.connected ? t.connected : t.lastSeen(formatDate(device.seenAt))}</small>
             </span>
-            <Revoke name={device.name} done={refresh} />
+            <Revoke name={device.name} onDone={refresh} />
           </li>
         ))}
       </ul>
-      <PairDevice done={refresh} />
+      <PairDevice onDone={refresh} />
     </fieldset>
   )
 }
 
-const when = (at: number): string =>
+const formatDate = (at: number): string =>
   new Date(at).toLocaleString(language.value, { dateStyle: 'medium', timeStyle: 'short' })
 
-function Revoke({ name, done }: { name: string; done: () => void }) {
-  const w = messages.value
+function Revoke({ name, onDone }: { name: string; onDone: () => void }) {
+  const t = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
-  const revoke = (): void => void send({ command: 'revoke', device: name }).then(done).catch(showCommandError)
+  const revoke = (): void => void send({ command: 'revoke', device: name }).then(onDone).catch(showCommandError)
   return (
     <>
-      <button type="button" aria-label={`${w.revoke}: ${name}`} onClick={() => dialog.current?.showModal()}>
-        {w.revoke}
+      <button type="button" aria-label={`${t.revoke}: ${name}`} onClick={() => dialog.current?.showModal()}>
+        {t.revoke}
       </button>
-      <dialog ref={dialog} aria-label={w.revokeQuestion}>
+      <dialog ref={dialog} aria-label={t.revokeQuestion}>
         <form method="dialog">
-          <h2>{w.revokeQuestion}</h2>
+          <h2>{t.revokeQuestion}</h2>
           <p>
             <bdi>{name}</bdi>
           </p>
-          <p>{w.revokeText}</p>
+          <p>{t.revokeText}</p>
           <div class="actions">
-            <button type="submit">{w.cancel}</button>
+            <button type="submit">{t.cancel}</button>
             <button type="submit" class="danger" onClick={revoke}>
-              {w.revoke}
+              {t.revoke}
             </button>
           </div>
         </form>
@@ -92,8 +92,8 @@ function pairingUrlOf(offer: PairingOffer): typeof NO_PAIRING_URL {
   }
 }
 
-function PairDevice({ done }: { done: () => void }) {
-  const w = messages.value
+function PairDevice({ onDone }: { onDone: () => void }) {
+  const t = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
   const [offer, know] = useState<PairingOffer | null>(null)
   const open = async (): Promise<void> => {
@@ -104,18 +104,18 @@ function PairDevice({ done }: { done: () => void }) {
   return (
     <>
       <button type="button" onClick={() => void open().catch(showCommandError)}>
-        {w.pairAnother}
+        {t.pairAnother}
       </button>
-      <dialog ref={dialog} aria-label={w.pairAnother} onClose={done}>
+      <dialog ref={dialog} aria-label={t.pairAnother} onClose={onDone}>
         <form method="dialog">
-          <h2>{w.pairAnother}</h2>
+          <h2>{t.pairAnother}</h2>
           {offer === null ? null : !isThere ? (
-            <p>{w.pairLocal}</p>
+            <p>{t.pairLocal}</p>
           ) : (
             <>
-              <p>{w.pairScan}</p>
-              <QrCode text={address} name={w.pairCode} />
-              <p>{w.pairEnter}</p>
+              <p>{t.pairScan}</p>
+              <QrCode text={address} name={t.pairingQrCode} />
+              <p>{t.pairEnter}</p>
             </>
           )}
           {offer === null ? null : (
@@ -124,7 +124,7 @@ function PairDevice({ done }: { done: () => void }) {
             </p>
           )}
           <div class="actions">
-            <button type="submit">{w.close}</button>
+            <button type="submit">{t.close}</button>
           </div>
         </form>
       </dialog>

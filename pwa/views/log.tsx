@@ -8,14 +8,14 @@ const DAY_MS = 86_400_000
 
 export function Log() {
   const lines = details.value?.log ?? []
-  if (lines.length === 0) return <p class="nothing">{lazyMessages.value.nothingHappened}</p>
+  if (lines.length === 0) return <p class="nothing">{lazyMessages.value.noEvents}</p>
   return (
     <ol class="log" reversed>
       {lines.toReversed().map(({ at, kind, detail }) => (
         <li key={`${at} ${kind} ${detail}`}>
           <time dateTime={new Date(at).toISOString()}>{timeOf(at)}</time>
           <span>
-            {lazyMessages.value.happened[kind]} <bdi>{detail}</bdi>
+            {lazyMessages.value.eventKinds[kind]} <bdi>{detail}</bdi>
           </span>
         </li>
       ))}

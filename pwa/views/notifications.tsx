@@ -1,20 +1,20 @@
 // Settings section for enabling and testing notifications on this device.
 
 import { useEffect, useState } from 'preact/hooks'
-import { allow, end, installPrompt, notificationMode, test } from '../state/notifications.ts'
+import { requestPermission, end, installPrompt, notificationMode, test } from '../state/notifications.ts'
 import { Switch } from '../components/switch.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
 
-const asApp = matchMedia('not (display-mode: browser)')
+const isInstalled = matchMedia('not (display-mode: browser)')
 
 export function Notifications() {
-  const w = lazyMessages.value
+  const t = lazyMessages.value
   return (
     <fieldset class="notifications">
-      <legend>{w.notifications}</legend>
+      <legend>{t.notifications}</legend>
       {!('serviceWorker' in navigator) || !('Notification' in window) ? (
-        <p>{w.needsTls}</p>
-      ) : asApp.matches ? (
+        <p>{t.needsTls}</p>
+      ) : isInstalled.matches ? (
         <Choice />
       ) : (
         <Install />
@@ -24,14 +24,14 @@ export function Notifications() {
 }
 
 function Install() {
-  const w = lazyMessages.value
+  const t = lazyMessages.value
   const offered = installPrompt.value
   return (
     <>
-      <p>{w.installFirst}</p>
+      <p>{t.installFirst}</p>
       {offered === null ? null : (
         <button type="button" onClick={() => void offered.prompt()}>
-          {w.install}
+          {t.install}
         </button>
       )}
     </>
@@ -39,47 +39,47 @@ function Install() {
 }
 
 function Choice() {
-  const w = lazyMessages.value
+  const t = lazyMessages.value
   const [message, setMessage] = useState('')
   /** The requested state of the switch while the change is in progress, otherwise null. */
   const [requested, setRequested] = useState<boolean | null>(null)
   const [blocked, setBlocked] = useState(Notification.permission === 'denied')
-  const how = notificationMode.value
-  const turn = async (on: boolean): Promise<void> => {
+  const mode = notificationMode.value
+  const toggle = async (on: boolean): Promise<void> => {
     setMessage('')
     setRequested(on)
     try {
-      if (on) setBlocked(!(await allow()))
+      if (on) setBlocked(!(await requestPermission()))
       else await end()
     } catch (error) {
       setMessage((error as Error).message)
     }
     setRequested(null)
   }
-  useEffect(() => setMessage(''), [how])
+  useEffect(() => setMessage(''), [mode])
   return (
     <>
-      <Switch name={w.tellMe} on={requested ?? how !== 'off'} turn={(on) => void turn(on)} />
+      <Switch name={t.enableNotifications} on={requested ?? mode !== 'off'} onChange={(on) => void toggle(on)} />
       {blocked ? (
-        <p class="problem">{w.blocked}</p>
+        <p class="problem">{t.notificationsBlocked}</p>
       ) : (
         <ul>
-          <li>{w.byAgent}</li>
+          <li>{t.notificationSource}</li>
         </ul>
       )}
-      {how === 'page' ? <p class="note">{w.byPage}</p> : how === 'push' ? <p>{w.private}</p> : null}
-      {how === 'off' ? null : (
+      {mode === 'page' ? <p class="note">{t.pushUnavailable}</p> : mode === 'push' ? <p>{t.notificationsEncrypted}</p> : null}
+      {mode === 'off' ? null : (
         <button
           type="button"
           disabled={requested !== null}
           onClick={() =>
             void test().then(
-              () => setMessage(w.sent),
+              () => setMessage(t.testSent),
               (error: Error) => setMessage(error.message),
             )
           }
         >
-          {w.sendTest}
+          {t.sendTest}
         </button>
       )}
       <p role="status">{message}</p>

@@ -12,7 +12,7 @@ import { lazyMessages } from '../state/lazy-messages.ts'
 
 export function Options({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)!.value
-  const w = messages.value
+  const t = messages.value
   const [moving, setMoving] = useState(false)
   const [problem, setProblem] = useState('')
   const act = (promise: Promise<unknown>): void => {
@@ -25,22 +25,22 @@ export function Options({ infoHash }: { infoHash: string }) {
       {row.slowed ? <p class="note">{lazyMessages.value.slowed}</p> : null}
       <Labels torrents={torrents} labels={row.labels} />
       <Rate
-        name={w.down}
+        name={t.down}
         value={row.downLimit}
-        choose={(down) => act(send({ command: 'limit', torrents, down }))}
+        onChange={(down) => act(send({ command: 'limit', torrents, down }))}
       />
-      <Rate name={w.up} value={row.upLimit} choose={(up) => act(send({ command: 'limit', torrents, up }))} />
+      <Rate name={t.up} value={row.upLimit} onChange={(up) => act(send({ command: 'limit', torrents, up }))} />
       <Switch
-        name={w.sequential}
+        name={t.sequential}
         on={row.sequential}
-        turn={(sequential) => act(send({ command: 'prioritize', torrent: infoHash, sequential }))}
+        onChange={(sequential) => act(send({ command: 'prioritize', torrent: infoHash, sequential }))}
       />
       <div class="field">
         <span>
-          {w.folder}: <bdi>{row.folder}</bdi>
+          {t.folder}: <bdi>{row.folder}</bdi>
         </span>
         <button type="button" aria-expanded={moving} onClick={() => setMoving(!moving)}>
-          {w.move}
+          {t.move}
         </button>
       </div>
       <p class="problem" role="alert">
@@ -48,14 +48,14 @@ export function Options({ infoHash }: { infoHash: string }) {
       </p>
       {moving ? (
         <Browse
-          about={w.move}
-          name={w.moveHere}
+          description={t.move}
+          name={t.moveHere}
           files={false}
-          choose={(folder) => {
+          onChange={(folder) => {
             setMoving(false)
             act(send({ command: 'move', torrent: infoHash, folder }))
           }}
-          complain={setProblem}
+          onError={setProblem}
         />
       ) : null}
     </div>

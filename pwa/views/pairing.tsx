@@ -3,29 +3,29 @@
 import { readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { useState } from 'preact/hooks'
 import { messages } from '../state/preferences.ts'
-import { pair, pairWithCode, refusal, triedCode } from '../state/store.ts'
+import { pair, pairWithCode, rejectionReason, triedCode } from '../state/store.ts'
 import '../styles/screens.css'
 
 /** Matches an access token, which is longer than any pairing code. */
 const TOKEN = /^[\w-]{32,}$/
 
 export function Pairing() {
-  const w = messages.value
-  const [said, setInput] = useState(refusal.value === 'unreachable' ? triedCode.value : '')
+  const t = messages.value
+  const [said, setInput] = useState(rejectionReason.value === 'unreachable' ? triedCode.value : '')
   const submit = (event: Event): void => {
     event.preventDefault()
     const text = said.trim()
-    refusal.value = null
+    rejectionReason.value = null
     if (TOKEN.test(text)) void pair({ id: 'own', name: '', token: text })
-    else if (readPairingCode(text) === null) refusal.value = 'wrong'
+    else if (readPairingCode(text) === null) rejectionReason.value = 'wrong'
     else void pairWithCode(text)
   }
   return (
     <form class="add" aria-labelledby="title" onSubmit={submit}>
-      <h1 id="title">{w.pairTitle}</h1>
-      <p>{w.pairText}</p>
+      <h1 id="title">{t.pairTitle}</h1>
+      <p>{t.pairText}</p>
       <label>
-        {w.code}
+        {t.pairingCode}
         <input
           class="typed-code"
           value={said}
@@ -38,10 +38,10 @@ export function Pairing() {
         />
       </label>
       <p id="problem" class="problem" role="alert">
-        {refusal.value === null ? '' : w.pairProblems[refusal.value]}
+        {rejectionReason.value === null ? '' : t.pairingErrors[rejectionReason.value]}
       </p>
       <button type="submit" class="main">
-        {w.connect}
+        {t.connect}
       </button>
     </form>
   )

@@ -5,7 +5,7 @@ import type { Published } from '@skep/wire/agent/control.ts'
 import { useState } from 'preact/hooks'
 import { progress, send } from '../state/outbox.ts'
 import { percent } from '../model/format.ts'
-import { addressOf } from '../model/route.ts'
+import { fragmentOf } from '../model/route.ts'
 import { Browse } from '../components/browse.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Switch } from '../components/switch.tsx'
@@ -15,24 +15,24 @@ import '../styles/screens.css'
 import { lazyMessages } from '../state/lazy-messages.ts'
 
 export function Publish() {
-  const w = messages.value
+  const t = messages.value
   const [chosen, choose] = useState<string | null>(null)
-  const [problem, complain] = useState('')
+  const [problem, setError] = useState('')
   return (
     <section class="publish" aria-labelledby="title">
       <div class="top">
-        <a class="round back" href="#/add/" aria-label={w.back}>
+        <a class="round back" href="#/add/" aria-label={t.back}>
           <Icon name="back" />
         </a>
-        <h1 id="title">{w.publish}</h1>
+        <h1 id="title">{t.publish}</h1>
       </div>
       <p class="problem" role="alert">
         {problem}
       </p>
       {chosen === null ? (
-        <Browse about={w.publishText} name={w.choose} files={true} choose={choose} complain={complain} />
+        <Browse description={t.publishText} name={t.onChange} files={true} onChange={choose} onError={setError} />
       ) : (
-        <CreateForm path={chosen} complain={complain} back={() => choose(null)} />
+        <CreateForm path={chosen} onError={setError} onBack={() => choose(null)} />
       )}
     </section>
   )
@@ -40,8 +40,8 @@ export function Publish() {
 
 type Chosen = {
   readonly path: string
-  readonly complain: (problem: string) => void
-  readonly back: () => void
+  readonly onError: (problem: string) => void
+  readonly onBack: () => void
 }
 
 /** Piece sizes in bytes. Null selects one automatically. */
@@ -50,16 +50,16 @@ const VERSIONS = ['v1', 'hybrid', 'v2'] as const
 type Version = (typeof VERSIONS)[number]
 const linesOf = (text: string): string[] => text.split(/\s+/).filter((line) => line !== '')
 
-function CreateForm({ path, complain, back }: Chosen) {
-  const w = messages.value
+function CreateForm({ path, onError: setError, onBack }: Chosen) {
+  const t = messages.value
   const [isPrivate, setPrivate] = useState(false)
   const [isCreating, setCreating] = useState(false)
   const [pieceLengthBytes, setPieceLength] = useState<number | null>(null)
   const [version, setVersion] = useState<Version>('v1')
-  const own = (agent.value?.trackers ?? []).join('\n')
-  const [trackers, setTrackers] = useState(own)
+  const defaultTrackers = (agent.value?.trackers ?? []).join('\n')
+  const [trackers, setTrackers] = useState(defaultTrackers)
   const publish = async (): Promise<void> => {
-    complain('')
+    setError('')
     setCreating(true)
     try {
       const published = (await send({
@@ -69,12 +69,12 @@ function CreateForm({ path, complain, back }: Chosen) {
         version,
         ...(pieceLengthBytes === null ? {} : { pieceLengthBytes }),
         // Omit unchanged trackers, so that the agent uses its own full configuration, including passkeys.
-        ...(trackers === own ? {} : { trackers: linesOf(trackers) }),
+        ...(trackers === defaultTrackers ? {} : { trackers: linesOf(trackers) }),
       })) as Published
-      location.hash = addressOf({ screen: 'torrent', infoHash: published.infoHash, tab: 'files' })
+      location.hash = fragmentOf({ screen: 'torrent', infoHash: published.infoHash, tab: 'files' })
     } catch (error) {
       setCreating(false)
-      complain((error as Error).message)
+      setError((error as Error).message)
     }
   }
   return (
@@ -82,9 +82,9 @@ function CreateForm({ path, complain, back }: Chosen) {
       <p>
         <bdi>{path}</bdi>
       </p>
-      <Switch name={w.private} on={isPrivate} turn={setPrivate} />
+      <Switch name={t.private} on={isPrivate} onChange={setPrivate} />
       <label>
-        {w.trackers}
+        {t.trackers}
         <textarea
           rows={3}
           value={trackers}
@@ -93,20 +93,20 @@ function CreateForm({ path, complain, back }: Chosen) {
           onInput={({ currentTarget }) => setTrackers(currentTarget.value)}
         />
       </label>
-      <PieceSize value={pieceLengthBytes} choose={setPieceLength} />
-      <Format value={version} choose={setVersion} />
+      <PieceSize value={pieceLengthBytes} onChange={setPieceLength} />
+      <Format value={version} onChange={setVersion} />
       {isCreating ? (
         <p role="status">
-          <progress value={progress.value ?? 0} aria-label={w.hashing} /> {w.hashing}{' '}
+          <progress value={progress.value ?? 0} aria-label={t.hashing} /> {t.hashing}{' '}
           {percent(progress.value ?? 0)}
         </p>
       ) : (
         <div class="actions">
-          <button type="button" onClick={back}>
-            {w.cancel}
+          <button type="button" onClick={onBack}>
+            {t.cancel}
           </button>
           <button type="button" class="main" onClick={() => void publish()}>
-            {w.publish}
+            {t.publish}
           </button>
         </div>
       )}
@@ -114,39 +114,39 @@ function CreateForm({ path, complain, back }: Chosen) {
   )
 }
 
-function Format({ value, choose }: { value: Version; choose: (version: Version) => void }) {
-  const later = lazyMessages.value
+function Format({ value, onChange }: { value: Version; onChange: (version: Version) => void }) {
+  const lazy = lazyMessages.value
   return (
     <>
       <label class="field">
-        {later.format}
-        <select value={value} onChange={({ currentTarget }) => choose(currentTarget.value as Version)}>
+        {lazy.format}
+        <select value={value} onChange={({ currentTarget }) => onChange(currentTarget.value as Version)}>
           {VERSIONS.map((each) => (
             <option key={each} value={each}>
-              {later.formats[each]}
+              {lazy.formats[each]}
             </option>
           ))}
         </select>
       </label>
-      <p class="hint">{later.formatText}</p>
+      <p class="hint">{lazy.formatText}</p>
     </>
   )
 }
 
-function PieceSize({ value, choose }: { value: number | null; choose: (bytes: number | null) => void }) {
-  const w = messages.value
+function PieceSize({ value, onChange }: { value: number | null; onChange: (bytes: number | null) => void }) {
+  const t = messages.value
   return (
     <label class="field">
-      {w.pieceSize}
+      {t.pieceSize}
       <select
         value={String(value)}
         onChange={({ currentTarget }) =>
-          choose(currentTarget.value === 'null' ? null : Number(currentTarget.value))
+          onChange(currentTarget.value === 'null' ? null : Number(currentTarget.value))
         }
       >
         {PIECES.map((each) => (
           <option key={each} value={String(each)}>
-            {each === null ? w.automatic : each < 2 ** 20 ? `${each / 2 ** 10} KiB` : `${each / 2 ** 20} MiB`}
+            {each === null ? t.automatic : each < 2 ** 20 ? `${each / 2 ** 10} KiB` : `${each / 2 ** 20} MiB`}
           </option>
         ))}
       </select>

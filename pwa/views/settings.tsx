@@ -10,14 +10,14 @@ import { Schedule } from '../components/forms/schedule.tsx'
 import { SlowSeeding } from '../components/forms/slow-seeding.tsx'
 import { Switch } from '../components/switch.tsx'
 import {
-  chooseLanguage,
-  chooseSaver,
-  chooseTheme,
+  setLanguage,
+  setDataSaver,
+  setTheme,
   type Language,
   language,
   languages,
   messages,
-  saver,
+  dataSaverEnabled,
   THEMES,
   theme,
 } from '../state/preferences.ts'
@@ -30,8 +30,8 @@ const loadAgents = async () => (await import('./agents.tsx')).Agents
 const loadDevices = async () => (await import('./devices.tsx')).Devices
 
 export function Settings() {
-  const w = messages.value
-  const later = lazyMessages.value
+  const t = messages.value
+  const lazy = lazyMessages.value
   /** Undefined until the agent replies, and null if it returned an error. */
   const [settings, setSettings] = useState<AgentSettings | null>()
   const set = (change: Partial<AgentSettings>): void =>
@@ -47,49 +47,49 @@ export function Settings() {
   if (settings === undefined && linkState.value === 'open')
     return (
       <section class="settings" aria-labelledby="title" aria-busy="true">
-        <h1 id="title">{w.settings}</h1>
+        <h1 id="title">{t.settings}</h1>
       </section>
     )
   return (
     <section class="settings" aria-labelledby="title">
-      <h1 id="title">{w.settings}</h1>
+      <h1 id="title">{t.settings}</h1>
       {!settings ? null : (
         <fieldset>
-          <legend>{w.limits}</legend>
-          <Rate name={w.down} value={settings.down} choose={(down) => set({ down })} />
-          <Rate name={w.up} value={settings.up} choose={(up) => set({ up })} />
-          <h2>{w.slowerLimits}</h2>
+          <legend>{t.limits}</legend>
+          <Rate name={t.down} value={settings.down} onChange={(down) => set({ down })} />
+          <Rate name={t.up} value={settings.up} onChange={(up) => set({ up })} />
+          <h2>{t.alternativeLimits}</h2>
           <p class="hint">
-            {(settings.alternative.down ?? settings.alternative.up) === null && later.chooseLimit}{' '}
-            {later.lowerLimit}
+            {(settings.alternative.down ?? settings.alternative.up) === null && lazy.chooseLimit}{' '}
+            {lazy.lowerLimit}
           </p>
           <Rate
-            name={w.down}
+            name={t.down}
             value={settings.alternative.down}
-            choose={(down) => set({ alternative: { ...settings.alternative, down } })}
+            onChange={(down) => set({ alternative: { ...settings.alternative, down } })}
           />
           <Rate
-            name={w.up}
+            name={t.up}
             value={settings.alternative.up}
-            choose={(up) => set({ alternative: { ...settings.alternative, up } })}
+            onChange={(up) => set({ alternative: { ...settings.alternative, up } })}
           />
           <Schedule
             times={settings.alternative.schedule}
-            choose={(schedule) => set({ alternative: { ...settings.alternative, schedule } })}
+            onChange={(schedule) => set({ alternative: { ...settings.alternative, schedule } })}
           />
         </fieldset>
       )}
       {!settings ? null : (
         <fieldset>
-          <legend>{later.giving}</legend>
-          <SlowSeeding rule={settings.slowSeeding ?? null} choose={(slowSeeding) => set({ slowSeeding })} />
+          <legend>{lazy.seeding}</legend>
+          <SlowSeeding rule={settings.slowSeeding ?? null} onChange={(slowSeeding) => set({ slowSeeding })} />
         </fieldset>
       )}
       <Notifications />
       <fieldset>
-        <legend>{later.data}</legend>
-        <Switch name={later.saver} on={saver.value} turn={(on) => void chooseSaver(on)} />
-        <p class="hint">{later.saverText}</p>
+        <legend>{lazy.dataUsage}</legend>
+        <Switch name={lazy.dataSaver} on={dataSaverEnabled.value} onChange={(on) => void setDataSaver(on)} />
+        <p class="hint">{lazy.dataSaverText}</p>
       </fieldset>
       <Appearance />
       <Lazy load={loadDevices} />
@@ -100,18 +100,18 @@ export function Settings() {
 }
 
 function About() {
-  const w = messages.value
+  const t = messages.value
   const row = agent.value
   if (row === null) return null
   return (
     <dl>
       <dt>{row.name || 'Skep'}</dt>
       <dd>
-        {w.version} {row.version}
+        {t.version} {row.version}
       </dd>
       {row.freeBytes === null ? null : (
         <>
-          <dt>{w.freeSpace}</dt>
+          <dt>{t.freeSpace}</dt>
           <dd>{bytes(row.freeBytes, language.value)}</dd>
         </>
       )}
@@ -120,27 +120,27 @@ function About() {
 }
 
 function Appearance() {
-  const w = messages.value
+  const t = messages.value
   return (
     <fieldset>
-      <legend>{w.theme}</legend>
+      <legend>{t.theme}</legend>
       <div class="chips">
         {THEMES.map((each) => (
           <button
             key={each}
             type="button"
             aria-pressed={each === theme.value}
-            onClick={() => void chooseTheme(each)}
+            onClick={() => void setTheme(each)}
           >
-            {w.themes[each]}
+            {t.themes[each]}
           </button>
         ))}
       </div>
       <label class="field">
-        {w.language}
+        {t.language}
         <select
           value={language.value}
-          onChange={({ currentTarget }) => void chooseLanguage(currentTarget.value as Language)}
+          onChange={({ currentTarget }) => void setLanguage(currentTarget.value as Language)}
         >
           {languages.map(([key, name]) => (
             <option key={key} value={key} lang={key}>

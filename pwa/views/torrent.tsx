@@ -4,7 +4,7 @@ import type { FilePriority, PeerPriority } from '@skep/wire/agent/control.ts'
 import { isOnlySeed, ratioOf } from '@skep/wire/agent/seeding.ts'
 import { send, showCommandError } from '../state/outbox.ts'
 import { bytes, duration, percent, rate } from '../model/format.ts'
-import { addressOf, routeOf, TABS, type Tab } from '../model/route.ts'
+import { fragmentOf, routeOf, TABS, type Tab } from '../model/route.ts'
 import { isUnknown } from '../model/selection.ts'
 import { ActionButton } from '../components/command-button.tsx'
 import { Icon } from '../components/icon.tsx'
@@ -14,7 +14,7 @@ import { isPlayable, Play } from '../components/play.tsx'
 import { Remove } from '../components/remove.tsx'
 import { Share } from '../components/share.tsx'
 import { language, messages } from '../state/preferences.ts'
-import { details, rowOf, shown } from '../state/store.ts'
+import { details, rowOf, visibleTorrents } from '../state/store.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import '../styles/screens.css'
 
@@ -23,17 +23,17 @@ const loadLog = async () => (await import('./log.tsx')).Log
 const loadOptions = async () => (await import('./options.tsx')).Options
 
 export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
-  shown.value
+  visibleTorrents.value
   const row = rowOf(infoHash)?.value
-  const w = messages.value
+  const t = messages.value
   const locale = language.value
-  if (row === undefined) return <p class="nothing">{w.nothingFound}</p>
-  const rests = row.state === 'paused' || row.state === 'failed'
+  if (row === undefined) return <p class="nothing">{t.noResults}</p>
+  const isStopped = row.state === 'paused' || row.state === 'failed'
   const currentDetails = details.value?.infoHash === infoHash ? details.value : null
   return (
     <article class="torrent" aria-labelledby="title">
       <div class="top">
-        <a class="round back" href={addressOf({ screen: 'transfers' })} aria-label={w.back} onClick={goBack}>
+        <a class="round back" href={fragmentOf({ screen: 'transfers' })} aria-label={t.back} onClick={goBack}>
           <Icon name="back" />
         </a>
         <h1 id="title">
@@ -41,37 +41,37 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
         </h1>
       </div>
       <p class="facts">
-        <span>{w.state[row.state]}</span>
+        <span>{t.state[row.state]}</span>
         <span>
-          {isUnknown(row) ? w.sizeUnknown : w.of(percent(row.progress, locale), bytes(row.sizeBytes, locale))}
+          {isUnknown(row) ? t.sizeUnknown : t.partOfTotal(percent(row.progress, locale), bytes(row.sizeBytes, locale))}
         </span>
-        <Rates of={row} />
+        <Rates rates={row} />
         <span>
-          {w.orders.ratio}{' '}
+          {t.orders.ratio}{' '}
           {ratioOf(row).toLocaleString(locale, { minimumFractionDigits: 2, maximumFractionDigits: 2 })}
         </span>
-        {row.secondsLeft === null ? null : <span>{w.left(duration(row.secondsLeft))}</span>}
+        {row.secondsLeft === null ? null : <span>{t.timeLeft(duration(row.secondsLeft))}</span>}
       </p>
       {row.problem === null ? null : (
         <p class="problem">
           <Icon name="trouble" /> {row.problem}
         </p>
       )}
-      {isOnlySeed(row) ? <p class="note">{w.onlySeed}</p> : null}
-      <Pieces map={currentDetails?.pieces} progress={row.progress} label={w.orders.progress} />
+      {isOnlySeed(row) ? <p class="note">{t.onlySeed}</p> : null}
+      <Pieces map={currentDetails?.pieces} progress={row.progress} label={t.orders.progress} />
       <div class="actions">
         <ActionButton
-          command={rests ? 'resume' : 'pause'}
-          name={rests ? w.resume : w.pause}
+          command={isStopped ? 'resume' : 'pause'}
+          name={isStopped ? t.resume : t.pause}
           torrents={[infoHash]}
         />
-        <ActionButton command="verify" name={w.verify} torrents={[infoHash]} />
+        <ActionButton command="verify" name={t.verify} torrents={[infoHash]} />
         <Share infoHash={infoHash} name={row.name} />
         <Remove
           torrents={[infoHash]}
           name={row.name || infoHash}
-          done={() => {
-            location.hash = addressOf({ screen: 'transfers' })
+          onDone={() => {
+            location.hash = fragmentOf({ screen: 'transfers' })
           }}
         />
       </div>
@@ -79,15 +79,15 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
         {TABS.map((each) => (
           <a
             key={each}
-            href={addressOf({ screen: 'torrent', infoHash, tab: each })}
+            href={fragmentOf({ screen: 'torrent', infoHash, tab: each })}
             aria-current={each === tab ? 'page' : undefined}
             onClick={replace}
           >
-            {w.tabs[each]}
+            {t.tabs[each]}
           </a>
         ))}
       </nav>
-      <Part infoHash={infoHash} tab={tab} rests={rests} />
+      <Part infoHash={infoHash} tab={tab} isStopped={isStopped} />
     </article>
   )
 }
@@ -111,17 +111,17 @@ function goBack(event: MouseEvent): void {
 type Speeds = { readonly downBytesPerSecond: number; readonly upBytesPerSecond: number }
 
 /** Shows the transfer rates that are not zero. */
-const Rates = ({ of: { downBytesPerSecond: down, upBytesPerSecond: up } }: { of: Speeds }) => (
+const Rates = ({ rates: { downBytesPerSecond: down, upBytesPerSecond: up } }: { rates: Speeds }) => (
   <>
     {down === 0 ? null : <span>↓ {rate(down, language.value)}</span>}
     {up === 0 ? null : <span>↑ {rate(up, language.value)}</span>}
   </>
 )
 
-function Part({ infoHash, tab, rests }: { infoHash: string; tab: Tab; rests: boolean }) {
+function Part({ infoHash, tab, isStopped }: { infoHash: string; tab: Tab; isStopped: boolean }) {
   switch (tab) {
     case 'files':
-      return <Files infoHash={infoHash} rests={rests} />
+      return <Files infoHash={infoHash} isStopped={isStopped} />
     case 'peers':
       return <Peers infoHash={infoHash} />
     case 'trackers':
@@ -137,20 +137,20 @@ const PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high']
 const PEER_PRIORITIES: readonly PeerPriority[] = ['ban', 'normal', 'boost', 'pin']
 
 /** The files tab. Files of a stopped torrent cannot be played or saved. */
-function Files({ infoHash, rests }: { infoHash: string; rests: boolean }) {
-  const w = messages.value
+function Files({ infoHash, isStopped }: { infoHash: string; isStopped: boolean }) {
+  const t = messages.value
   const files = details.value?.files ?? []
-  if (files.length === 0 && isUnknown(rowOf(infoHash)!.value)) return <p class="nothing">{w.noFiles}</p>
+  if (files.length === 0 && isUnknown(rowOf(infoHash)!.value)) return <p class="nothing">{t.noFiles}</p>
   return (
     <ul class="rows">
       {files.map(({ file, path, savedAs, sizeBytes, progress, priority }) => (
         <li key={file}>
           <bdi class="name">{path}</bdi>
-          {!rests && (progress === 1 || isPlayable(path)) ? (
+          {!isStopped && (progress === 1 || isPlayable(path)) ? (
             <Play infoHash={infoHash} file={file} path={path} />
           ) : null}
           <span class="facts">
-            <span>{w.of(percent(progress, language.value), bytes(sizeBytes, language.value))}</span>
+            <span>{t.partOfTotal(percent(progress, language.value), bytes(sizeBytes, language.value))}</span>
             {savedAs !== undefined && (
               <span class="saved-as">
                 {lazyMessages.value.savedAs} <bdi>{savedAs}</bdi>
@@ -170,7 +170,7 @@ function Files({ infoHash, rests }: { infoHash: string; rests: boolean }) {
           >
             {PRIORITIES.map((each) => (
               <option key={each} value={each}>
-                {w.priority[each]}
+                {t.priority[each]}
               </option>
             ))}
           </select>
@@ -181,10 +181,10 @@ function Files({ infoHash, rests }: { infoHash: string; rests: boolean }) {
 }
 
 function Peers({ infoHash }: { infoHash: string }) {
-  const w = messages.value
+  const t = messages.value
   const locale = language.value
   const peers = details.value?.peers ?? []
-  if (peers.length === 0) return <p class="nothing">{w.noPeers}</p>
+  if (peers.length === 0) return <p class="nothing">{t.noPeers}</p>
   return (
     <ul class="rows">
       {peers.map((each) => (
@@ -193,9 +193,9 @@ function Peers({ infoHash }: { infoHash: string }) {
           <span class="facts">
             <span>{each.client}</span>
             <span>{percent(each.progress, locale)}</span>
-            <Rates of={each} />
-            {each.unchokeReason ? <span>{w.served[each.unchokeReason]}</span> : null}
-            {each.encrypted ? <span>{w.encrypted}</span> : null}
+            <Rates rates={each} />
+            {each.unchokeReason ? <span>{t.unchokeReasons[each.unchokeReason]}</span> : null}
+            {each.encrypted ? <span>{t.encrypted}</span> : null}
           </span>
           <select
             aria-label={each.peer}
@@ -210,7 +210,7 @@ function Peers({ infoHash }: { infoHash: string }) {
           >
             {PEER_PRIORITIES.map((one) => (
               <option key={one} value={one}>
-                {w.peerPriority[one]}
+                {t.peerPriority[one]}
               </option>
             ))}
           </select>

@@ -18,27 +18,27 @@ export function Trackers() {
         <li key={tracker.url}>
           <bdi class="name">{tracker.url}</bdi>
           <span class={tracker.problem === null ? 'facts' : 'facts problem'}>
-            <Facts of={tracker} nameOf={nameOf} />
+            <Details row={tracker} nameOf={nameOf} />
           </span>
         </li>
       ))}
       {webSeeds.map((seed) => (
-        <WebSeed key={seed.url} of={seed} />
+        <WebSeed key={seed.url} row={seed} />
       ))}
     </ul>
   )
 }
 
-function WebSeed({ of }: { of: WebSeedRow }) {
-  const { url, problem, failedFiles, failedFilesCount } = of
-  const w = lazyMessages.value
+function WebSeed({ row }: { row: WebSeedRow }) {
+  const { url, problem, failedFiles, failedFilesCount } = row
+  const t = lazyMessages.value
   return (
     <li>
       <bdi class="name">{url}</bdi>
       <span class={problem === null && failedFilesCount === 0 ? 'facts' : 'facts problem'}>
-        <span>{w.webSeed}</span>
+        <span>{t.webSeed}</span>
         {problem === null ? null : <span>{problem}</span>}
-        {failedFilesCount === 0 ? null : <span>{w.failedFiles(failedFilesCount)}</span>}
+        {failedFilesCount === 0 ? null : <span>{t.failedFiles(failedFilesCount)}</span>}
       </span>
       {failedFiles.map((file) => (
         <span key={file.path} class="facts problem">
@@ -62,27 +62,27 @@ function useMembers(): NameOf {
   useEffect(() => {
     if (hasCluster)
       void import('../cluster/state/members.ts')
-        .then(({ memberNameResolver: membersByPlace }) => membersByPlace())
+        .then(({ memberNameResolver: createResolver }) => createResolver())
         .then((found) => setNameOf(() => found))
         .catch(() => {})
   }, [hasCluster])
   return nameOf
 }
 
-function Facts({ of, nameOf }: { of: TrackerRow; nameOf: NameOf }) {
-  const { state, problem, seeders, leechers, lastEndpoint, nextAt } = of
-  const w = lazyMessages.value
+function Details({ row, nameOf }: { row: TrackerRow; nameOf: NameOf }) {
+  const { state, problem, seeders, leechers, lastEndpoint, nextAt } = row
+  const t = lazyMessages.value
   return (
     <>
       {problem === null ? null : <span>{problem}</span>}
-      {state === 'waiting' ? <span>{w.spare}</span> : null}
+      {state === 'waiting' ? <span>{t.backupTracker}</span> : null}
       {seeders === null || state === 'waiting' ? null : <span>↑ {seeders}</span>}
       {leechers === null || state === 'waiting' ? null : <span>↓ {leechers}</span>}
-      {lastEndpoint === null ? null : <span>{w.answered(nameOf(lastEndpoint))}</span>}
+      {lastEndpoint === null ? null : <span>{t.responseFrom(nameOf(lastEndpoint))}</span>}
       {state === 'announcing' ? (
-        <span>{w.asks}</span>
+        <span>{t.announcing}</span>
       ) : nextAt === null ? null : (
-        <span>{w.next(duration(Math.max(0, (nextAt - Date.now()) / 1000)))}</span>
+        <span>{t.nextAnnounce(duration(Math.max(0, (nextAt - Date.now()) / 1000)))}</span>
       )}
     </>
   )

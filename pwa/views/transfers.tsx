@@ -5,39 +5,39 @@ import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { List } from '../components/list.tsx'
 import { TransferRow } from '../components/transfer-row.tsx'
-import { picked } from '../state/selected.ts'
+import { selectedTorrents } from '../state/selected.ts'
 import { messages } from '../state/preferences.ts'
-import { agent, allLabels, filterCounts, selection, shown } from '../state/store.ts'
+import { agent, allLabels, filterCounts, selection, visibleTorrents } from '../state/store.ts'
 
 /** Must match `--row` in the styles. */
 const ROW_REM = 5.25
-const loadPicked = async () => (await import('./bulk-actions.tsx')).BulkActions
+const loadBulkActions = async () => (await import('./bulk-actions.tsx')).BulkActions
 
 /** `beside` is true when a torrent is shown next to the list and provides the main heading. */
-export function Transfers({ beside = false }: { beside?: boolean }) {
-  const w = messages.value
-  const keys = shown.value
+export function Transfers({ isSplitView = false }: { isSplitView?: boolean }) {
+  const t = messages.value
+  const keys = visibleTorrents.value
   const empty = filterCounts.value.all === 0
   return (
-    <section aria-label={w.transfers}>
-      {beside ? null : <h1 class="unseen">{w.transfers}</h1>}
+    <section aria-label={t.transfers}>
+      {isSplitView ? null : <h1 class="unseen">{t.transfers}</h1>}
       {empty ? null : <Toolbar />}
       {agent.value === null ? (
         <Skeleton />
       ) : empty ? (
         <Empty />
       ) : keys.length === 0 ? (
-        <p class="nothing">{w.nothingFound}</p>
+        <p class="nothing">{t.noResults}</p>
       ) : (
-        <List keys={keys} rem={ROW_REM} label={w.transfers} row={(key) => <TransferRow infoHash={key} />} />
+        <List keys={keys} rem={ROW_REM} label={t.transfers} row={(key) => <TransferRow infoHash={key} />} />
       )}
-      {picked.value === null ? null : <Lazy load={loadPicked} />}
+      {selectedTorrents.value === null ? null : <Lazy load={loadBulkActions} />}
     </section>
   )
 }
 
 function Toolbar() {
-  const w = messages.value
+  const t = messages.value
   const { order, search } = selection.value
   return (
     <div class="choice">
@@ -46,8 +46,8 @@ function Toolbar() {
         <input
           type="search"
           value={search}
-          placeholder={w.search}
-          aria-label={w.search}
+          placeholder={t.search}
+          aria-label={t.search}
           aria-keyshortcuts="Control+K"
           title="Ctrl K"
           onInput={({ currentTarget }) => {
@@ -56,7 +56,7 @@ function Toolbar() {
         />
       </label>
       <select
-        aria-label={w.order}
+        aria-label={t.sortBy}
         value={order}
         onChange={({ currentTarget }) => {
           selection.value = { ...selection.value, order: currentTarget.value as Order }
@@ -64,18 +64,18 @@ function Toolbar() {
       >
         {ORDERS.map((each) => (
           <option key={each} value={each}>
-            {w.orders[each]}
+            {t.orders[each]}
           </option>
         ))}
       </select>
       <button
         type="button"
         class="round"
-        aria-label={w.select}
-        title={w.select}
-        aria-pressed={picked.value !== null}
+        aria-label={t.select}
+        title={t.select}
+        aria-pressed={selectedTorrents.value !== null}
         onClick={() => {
-          picked.value = picked.value === null ? new Set() : null
+          selectedTorrents.value = selectedTorrents.value === null ? new Set() : null
         }}
       >
         <Icon name="select" />
@@ -87,7 +87,7 @@ function Toolbar() {
 
 /** Filter buttons for states and labels. */
 function Chips() {
-  const w = messages.value
+  const t = messages.value
   const { filter, label } = selection.value
   return (
     <fieldset class="chips">
@@ -101,7 +101,7 @@ function Chips() {
               selection.value = { ...selection.value, filter: each }
             }}
           >
-            {w.filter[each]} <small>{filterCounts.value[each]}</small>
+            {t.filter[each]} <small>{filterCounts.value[each]}</small>
           </button>
         ),
       )}
@@ -135,7 +135,7 @@ const Skeleton = () => (
 )
 
 function Empty() {
-  const w = messages.value
+  const t = messages.value
   return (
     <div class="empty">
       <svg viewBox="0 0 120 100" aria-hidden="true">
@@ -143,8 +143,8 @@ function Empty() {
         <path d="M31 50h58M25 67h70M41 33h38" />
         <path d="M52 84a8 10 0 0 1 16 0z" class="door" />
       </svg>
-      <h2>{w.emptyTitle}</h2>
-      <p>{w.emptyText}</p>
+      <h2>{t.emptyTitle}</h2>
+      <p>{t.emptyText}</p>
     </div>
   )
 }

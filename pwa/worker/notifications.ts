@@ -20,8 +20,8 @@ export function handlePushEvents(): void {
 
 async function show(data: PushMessageData | null): Promise<void> {
   const chosen = (await read('preferences', 'language')) ?? navigator.language.slice(0, 2)
-  const messages = chosen === 'es' ? lazyEs.notices : lazyEn.notices
-  const { title, body, tag, address } = noticeIn(data, messages) ?? textOf({ kind: 'test' }, messages)!
+  const messages = chosen === 'es' ? lazyEs.notificationTexts : lazyEn.notificationTexts
+  const { title, body, tag, address } = parseNotification(data, messages) ?? textOf({ kind: 'test' }, messages)!
   const options = {
     body,
     tag,
@@ -33,7 +33,7 @@ async function show(data: PushMessageData | null): Promise<void> {
   await self.registration.showNotification(title, options)
 }
 
-function noticeIn(
+function parseNotification(
   data: PushMessageData | null,
   messages: NotificationMessages,
 ): DisplayedNotification | null {

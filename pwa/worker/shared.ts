@@ -4,8 +4,8 @@
  * Name of the cache in which the service worker stores content shared by other apps. An entry with an
  * `x-name` header is a file, and the other is text.
  */
-export const SHARED = 'shared'
+export const SHARED_CACHE = 'shared'
 /** Message that tells a waiting service worker to activate. */
-export const TAKE_OVER = 'take over'
+export const SKIP_WAITING = 'take over'
 /** Message sent when a notification is clicked, with the URL fragment to open. */
 export type OpenRouteMessage = { readonly open: string }

@@ -4,7 +4,7 @@
 import { cleanupOutdatedCaches, createHandlerBoundToURL, precacheAndRoute } from 'workbox-precaching'
 import { NavigationRoute, registerRoute } from 'workbox-routing'
 import { handlePushEvents } from './notifications.ts'
-import { SHARED, TAKE_OVER } from './shared.ts'
+import { SHARED_CACHE, SKIP_WAITING } from './shared.ts'
 
 declare const self: ServiceWorkerGlobalScope & {
   readonly __WB_MANIFEST: { url: string; revision: string | null }[]
@@ -25,13 +25,13 @@ registerRoute(
   'POST',
 )
 self.addEventListener('message', ({ data }) => {
-  if (data === TAKE_OVER) void self.skipWaiting()
+  if (data === SKIP_WAITING) void self.skipWaiting()
 })
 
 /** Web Share Target handler: stores the shared content in a cache and redirects to the app. */
 async function shared(request: Request): Promise<Response> {
   const form = await request.formData()
-  const cache = await caches.open(SHARED)
+  const cache = await caches.open(SHARED_CACHE)
   const text = ['title', 'text', 'url'].map((name) => form.get(name)).filter(Boolean)
   if (text.length > 0) await cache.put('/shared/text', new Response(text.join('\n')))
   const files = form.getAll('torrents').filter((each) => each instanceof File)

@@ -2,7 +2,7 @@
 // prints what to check.
 
 import { newCommand, UsageError } from '@skep/cli/command.ts'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { addFlags, configOf } from '@skep/cli/options/flags.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
@@ -33,7 +33,7 @@ export async function discoverCommand(args: string[]): Promise<number> {
   const links = currentLinks(config.interfaces)
   const names = links.map(({ name }) => name).join(', ')
   if (links.length === 0) {
-    complain(
+    printErrorLines(
       config.interfaces.length === 0
         ? 'no interface has a default route; select one with --interface'
         : `--interface ${config.interfaces.join(',')}: no such interface is up`,
@@ -48,7 +48,7 @@ export async function discoverCommand(args: string[]): Promise<number> {
   if (json === true) process.stdout.write(`${JSON.stringify(found, null, 2)}\n`)
   else process.stdout.write(found.map(formatCluster).join('\n'))
   if (found.length > 0) return OK
-  complain(
+  printErrorLines(
     `${reason}. Check that each replica has a sidecar on that network (${skepCommand()} multicast) and that this machine's firewall allows UDP from port ${(config.group ?? config.group6)?.port}, or try another --interface`,
   )
   return UNAVAILABLE
@@ -58,6 +58,6 @@ function formatCluster({ cluster, leader, leaderId, members, announceList }: Dis
   const urls = announceList.map((tier) => `  ${tier.join('\n  ')}\n`).join('')
   const names = members.join(', ')
   if (cluster === '') return `tracker ${names}, found by DNS-SD\n${urls}`
-  const who = leaderId === 0 ? leader : `${leader} (ID ${leaderId})`
-  return `cluster ${cluster}: ${leader === '' ? `${names}, found by DNS-SD` : `leader ${who}, members ${names}`}\n${urls}`
+  const leaderText = leaderId === 0 ? leader : `${leader} (ID ${leaderId})`
+  return `cluster ${cluster}: ${leader === '' ? `${names}, found by DNS-SD` : `leader ${leaderText}, members ${names}`}\n${urls}`
 }

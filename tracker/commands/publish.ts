@@ -7,7 +7,7 @@ import { createReadStream } from 'node:fs'
 import { Code } from '@connectrpc/connect'
 import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
-import { complain, describeFileError } from '@skep/cli/errors.ts'
+import { printErrorLines, describeFileError } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
@@ -68,7 +68,7 @@ export async function publishCommand(args: string[]): Promise<number> {
     .option('--replace', "Replace an existing registration. Requires the cluster's network key.")
     .option('--json', 'Print JSON instead of text.')
   addFlagAliases(command, ALIASES.publish).parse(args, { from: 'user' })
-  for (const warning of flagWarnings(command)) complain(warning)
+  for (const warning of flagWarnings(command)) printErrorLines(warning)
   const options = command.opts<Options>()
   if (command.args.length > MAX_FILES) throw new UsageError(`at most ${MAX_FILES} files can be published at once`)
   const outcomes: Outcome[] = []
@@ -78,7 +78,7 @@ export async function publishCommand(args: string[]): Promise<number> {
     if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfLoopback(publisher.urls)
   } catch (error) {
     if (!(error instanceof CallError)) throw error
-    complain(error.message)
+    printErrorLines(error.message)
     return error.exitCode
   }
   if (options.json)
@@ -95,7 +95,7 @@ export async function publishCommand(args: string[]): Promise<number> {
 /** Warns if the magnet link lists only loopback trackers, which other machines cannot use. */
 function warnIfLoopback(urls: readonly string[]): void {
   if (urls.every((url) => /^(localhost|127\..*|\[::1\])$/.test(new URL(url).hostname)))
-    complain(
+    printErrorLines(
       "the magnet link works only on this machine; for a link to share, set --http HOST:PORT to the tracker's public address",
     )
 }
@@ -175,13 +175,13 @@ async function publishFile(
     }
     if (json !== true) process.stdout.write(`${lines.join('\n')}\n  ${magnet}\n`)
     if (metainfo.tiers.length === 0)
-      complain(
+      printErrorLines(
         `${file} lists no tracker, so clients will announce to this one only if they use the magnet link`,
       )
     return { exitCode: OK, json: results }
   } catch (error) {
     if (!(error instanceof CallError)) throw error
-    complain(`${file}: ${error.message}`)
+    printErrorLines(`${file}: ${error.message}`)
     return { exitCode: error.exitCode, json: [...results, { file, error: error.message }] }
   }
 }

@@ -30,18 +30,18 @@ const completion = (shell: string): string =>
     subcommands: { ctl: ['status', '--json'] },
   })
 
-type Given = AnyGiven<TrackerConfig>
-const given = (some: Partial<Given>): Given => ({ flags: new Map(), environment: {}, file: null, ...some })
-const file = (text: string): Given['file'] => ({ path: 'skep.yaml', text })
+type Inputs = AnyGiven<TrackerConfig>
+const provided = (some: Partial<Inputs>): Inputs => ({ flags: new Map(), environment: {}, file: null, ...some })
+const file = (text: string): Inputs['file'] => ({ path: 'skep.yaml', text })
 
-function config(some: Partial<Given>): TrackerConfig {
-  const layered = mergeLayers(TABLE, given(some))
+function config(some: Partial<Inputs>): TrackerConfig {
+  const layered = mergeLayers(TABLE, provided(some))
   assert.ok(layered.ok, layered.ok ? '' : layered.errors.join('\n'))
   return layered.config
 }
 
-function errorsOf(some: Partial<Given>): readonly string[] {
-  const layered = mergeLayers(TABLE, given(some))
+function errorsOf(some: Partial<Inputs>): readonly string[] {
+  const layered = mergeLayers(TABLE, provided(some))
   return layered.ok ? [] : layered.errors
 }
 
@@ -60,7 +60,7 @@ test('precedence is flag, then environment variable, then file, then default', (
   }
   const { udpPort, httpPort, controlPort, replicaPort } = config(all)
   assert.deepEqual([udpPort, httpPort, controlPort, replicaPort], [4, 30, 200, 5560])
-  const layered = mergeLayers(TABLE, given(all))
+  const layered = mergeLayers(TABLE, provided(all))
   assert.ok(layered.ok)
   const sources = (['udpPort', 'httpPort', 'controlPort', 'replicaPort'] as const).map((key) =>
     layered.sources.get(key),
@@ -215,7 +215,7 @@ test('the output of --print-config parses back to the same configuration', () =>
       SKEP_FULL_SCRAPE: 'yes',
     },
   }
-  const first = mergeLayers(TABLE, given(some))
+  const first = mergeLayers(TABLE, provided(some))
   assert.ok(first.ok)
   const text = printConfig(TABLE, first.config, first.sources, null)
   assert.deepEqual(config({ file: file(text) }), first.config)
@@ -252,7 +252,7 @@ test('sizes and durations round-trip, and their parsers never throw', () => {
 test('any file content is either accepted or rejected with a message', () => {
   fc.assert(
     fc.property(fc.oneof(fc.string(), fc.json()), (text) => {
-      const layered = mergeLayers(TABLE, given({ file: file(text) }))
+      const layered = mergeLayers(TABLE, provided({ file: file(text) }))
       assert.ok(layered.ok || layered.errors.every((message) => message.length > 0))
     }),
   )

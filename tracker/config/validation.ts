@@ -81,7 +81,7 @@ function replicasError(config: TrackerConfig): string | null {
   const option = initialMembers.length > 0 ? '--initial-members' : joining
   for (const field of ['name', 'address'] as const) {
     const all = initialMembers.map((member) => member[field])
-    const duplicate = all.find((one, i) => all.indexOf(one) !== i)
+    const duplicate = all.find((item, i) => all.indexOf(item) !== i)
     if (duplicate !== undefined) return `--initial-members lists the ${field} ${duplicate} twice`
   }
   if (
@@ -99,13 +99,13 @@ function replicasError(config: TrackerConfig): string | null {
 
 function certificatesError(config: TrackerConfig): string | null {
   const keys = ['replicaTlsCert', 'replicaTlsKey', 'replicaTlsCa'] as const
-  const given = keys.filter((key) => config[key] !== null)
+  const provided = keys.filter((key) => config[key] !== null)
   const missing = keys.find((key) => config[key] === null)
-  if (given.length > 0 && missing !== undefined)
-    return `--${OPTIONS[given[0]!].flag} needs --${OPTIONS[missing].flag}: TLS between replicas requires a certificate, its key and a CA`
+  if (provided.length > 0 && missing !== undefined)
+    return `--${OPTIONS[provided[0]!].flag} needs --${OPTIONS[missing].flag}: TLS between replicas requires a certificate, its key and a CA`
   if (config.tlsCert !== null && config.tlsCert === config.replicaTlsCert)
     return `--replica-tls-cert and --tls-cert are both ${config.tlsCert}; the public certificate must not be used between replicas`
-  if (given.length === 0 && config.replicaTls === 'required')
+  if (provided.length === 0 && config.replicaTls === 'required')
     return '--replica-tls required needs --replica-tls-cert, --replica-tls-key and --replica-tls-ca'
   return null
 }

@@ -64,7 +64,7 @@ export class RelayLoop {
       relay.processPending()
     } catch (error) {
       if (!this.next.includes(relay)) return
-      this.next = this.next.filter((one) => one !== relay)
+      this.next = this.next.filter((item) => item !== relay)
       this.failed(relay, error)
     }
   }

@@ -173,7 +173,7 @@ export class Sidecar {
 
   private onRelayFailed(relay: Relay, error: unknown): void {
     this.log.warn({ interface: relay.link.name, why: (error as Error).message }, 'network interface lost')
-    this.relays = this.relays.filter((one) => one !== relay)
+    this.relays = this.relays.filter((item) => item !== relay)
   }
 
   private heartbeat(): void {

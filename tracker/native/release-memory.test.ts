@@ -18,7 +18,7 @@ test('returns memory freed between live allocations to the OS', { skip }, async 
   const collect = runInNewContext('gc') as () => void
   const pieces = Array.from({ length: PIECES }, () => Buffer.allocUnsafeSlow(PIECE_BYTES).fill(1))
   const targetRss = process.memoryUsage.rss() - (PIECES * PIECE_BYTES) / 2
-  const kept = pieces.filter((_, i) => i % 64 === 0)
+  const retained = pieces.filter((_, i) => i % 64 === 0)
   pieces.length = 0
   // The second collection waits until the first has freed the buffers.
   collect()
@@ -27,7 +27,7 @@ test('returns memory freed between live allocations to the OS', { skip }, async 
   t.after((await import('./release-memory.ts')).startMemoryTrimming(1))
   for (let i = 0; i < MAX_POLLS && process.memoryUsage.rss() > targetRss; i++) await setTimeout(10)
   assert.ok(process.memoryUsage.rss() <= targetRss)
-  assert.equal(kept.length, PIECES / 64)
+  assert.equal(retained.length, PIECES / 64)
 })
 
 test('releases zero-filled pages and preserves the adjacent bytes', { skip }, async () => {

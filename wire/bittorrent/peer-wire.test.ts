@@ -69,8 +69,8 @@ test('decodes a stream identically however it is split into chunks', () => {
     short(MESSAGE.haveAll),
   ]
   const stream = new Uint8Array(Buffer.concat(parts))
-  const whole = decodeAll([stream])
-  assert.deepEqual(whole, [
+  const message = decodeAll([stream])
+  assert.deepEqual(message, [
     `5: ${new Uint8Array(13).fill(5)}`,
     '1 0 0 0',
     '6 4294967295 2 3',
@@ -84,7 +84,7 @@ test('decodes a stream identically however it is split into chunks', () => {
     fc.property(cuts, (at) => {
       const offsets = [0, ...at.sort((a, b) => a - b), stream.length]
       const chunks = offsets.slice(1).map((to, i) => stream.subarray(offsets[i], to))
-      assert.deepEqual(decodeAll(chunks), whole)
+      assert.deepEqual(decodeAll(chunks), message)
     }),
   )
 })

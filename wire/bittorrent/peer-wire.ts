@@ -261,11 +261,11 @@ export class PeerDecoder {
       this.bufferedBytes += more
       at += more
     }
-    const whole = this.buffered
+    const message = this.buffered
     this.bufferedBytes = 0
     // Large messages are rare, so do not keep their buffer.
-    if (whole.length > 64) this.buffered = EMPTY
-    this.dispatch(whole, 0)
+    if (message.length > 64) this.buffered = EMPTY
+    this.dispatch(message, 0)
     return at
   }
 

@@ -161,15 +161,15 @@ export function decodeDns(bytes: Uint8Array): DnsMessage | null {
     const counts = [reader.uint16(), reader.uint16(), reader.uint16(), reader.uint16()] as const
     if ((flags & OPCODE_RCODE_MASK) !== 0 || counts[0] + counts[1] + counts[2] + counts[3] > MAX_RECORDS)
       return null
-    const many = <T>(count: number, one: () => T): T[] => Array.from({ length: count }, one)
+    const readMany = <T>(count: number, readOne: () => T): T[] => Array.from({ length: count }, readOne)
     return {
       id,
       response: (flags & RESPONSE) !== 0,
       truncated: (flags & TRUNCATED) !== 0,
-      questions: many(counts[0], () => readQuestion(reader)),
-      answers: many(counts[1], () => readRecord(reader)),
-      authorities: many(counts[2], () => readRecord(reader)),
-      additionals: many(counts[3], () => readRecord(reader)),
+      questions: readMany(counts[0], () => readQuestion(reader)),
+      answers: readMany(counts[1], () => readRecord(reader)),
+      authorities: readMany(counts[2], () => readRecord(reader)),
+      additionals: readMany(counts[3], () => readRecord(reader)),
     }
   } catch (error) {
     // TextDecoder throws a TypeError for invalid UTF-8.

@@ -126,12 +126,12 @@ function readBody(body: Uint8Array): Pick<NeighborMessage, 'neighbor' | 'seenSes
     const text = textOf(one, /^[0-9a-f.:]{2,45}$/)
     return text !== null && (parseIPv4(text) ?? parseIPv6(text)) !== null ? text : null
   })
-  const heard = value.get('heard')
+  const sessionIds = value.get('heard')
   const [udpPort, httpPort] = [value.get('udp'), value.get('http')]
   if (name === null || addresses === null || !isPort(udpPort) || !isPort(httpPort)) return null
-  if (!(heard instanceof Uint8Array) || heard.length % SESSION_BYTES !== 0) return null
-  const sessions = Array.from({ length: heard.length / SESSION_BYTES }, (_, i) =>
-    hex(heard, i * SESSION_BYTES, SESSION_BYTES),
+  if (!(sessionIds instanceof Uint8Array) || sessionIds.length % SESSION_BYTES !== 0) return null
+  const sessions = Array.from({ length: sessionIds.length / SESSION_BYTES }, (_, i) =>
+    hex(sessionIds, i * SESSION_BYTES, SESSION_BYTES),
   )
   return { neighbor: { name, addresses, udpPort, httpPort }, seenSessions: sessions }
 }

@@ -82,7 +82,7 @@ export class Lookup {
     return null
   }
 
-  silent(candidate: Candidate): void {
+  recordTimeout(candidate: Candidate): void {
     candidate.state = 'timed-out'
   }
 

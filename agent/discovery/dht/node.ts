@@ -269,7 +269,7 @@ export class Node {
     now: number,
   ): void {
     const { lookup, search } = running
-    if (response === null) lookup.silent(candidate)
+    if (response === null) lookup.recordTimeout(candidate)
     else {
       if (candidate.id === null) this.bootstrapped = true
       const returnedNodes = (this.options.family === 4 ? response.nodes4 : response.nodes6) ?? []
@@ -304,10 +304,10 @@ export class Node {
     }
     let waiting = targets.length
     let announced = 0
-    for (const holder of targets)
+    for (const node of targets)
       this.sendQuery(
-        { method: 'announce_peer', target, port, token: holder.token! },
-        holder,
+        { method: 'announce_peer', target, port, token: node.token! },
+        node,
         (response) => {
           if (response !== null) announced++
           if (--waiting === 0) onEnd(announced)

@@ -26,12 +26,12 @@ export function readSaved(bytes: Uint8Array | null, family: Family): Saved {
 /** Encodes the state, omitting an address family whose entry is null. */
 export function writeSaved(saved: { readonly [family in Family]: Saved | null }): Uint8Array {
   const members = ([4, 6] as const).flatMap((family) => {
-    const one = saved[family]
-    if (one === null || one.id === null) return []
+    const familyState = saved[family]
+    if (familyState === null || familyState.id === null) return []
     const [id, nodes] = KEYS[family]
     return [
-      [id, one.id],
-      [nodes, writeNodes(one.nodes)],
+      [id, familyState.id],
+      [nodes, writeNodes(familyState.nodes)],
     ] as const
   })
   return encode(Object.fromEntries(members))

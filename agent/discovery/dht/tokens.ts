@@ -36,10 +36,10 @@ export class Tokens {
     return token(this.secret, address, infoHash)
   }
 
-  isValid(given: Uint8Array, address: string, infoHash: Uint8Array, now: number): boolean {
+  isValid(presented: Uint8Array, address: string, infoHash: Uint8Array, now: number): boolean {
     this.rotate(now)
     return [this.secret, this.previousSecret].some(
-      (secret) => Buffer.compare(token(secret, address, infoHash), given) === 0,
+      (secret) => Buffer.compare(token(secret, address, infoHash), presented) === 0,
     )
   }
 }

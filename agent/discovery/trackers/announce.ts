@@ -96,18 +96,18 @@ export const signerFor = (
  * Announces to a tracker, at the protocols and ports in its host's BEP 34 record if there is one. Never
  * rejects.
  */
-export async function announce(context: AnnounceContext, asked: Announce): Promise<Reply> {
-  const hostPort = hostPortOf(asked.url)!
-  const urls = applyTrackerRecord(asked.url, await context.records.lookup(hostPort.host))
+export async function announce(context: AnnounceContext, params: Announce): Promise<Reply> {
+  const hostPort = hostPortOf(params.url)!
+  const urls = applyTrackerRecord(params.url, await context.records.lookup(hostPort.host))
   if (context.addressPolicy.isAllowlisted(hostPort)) context.addressPolicy.allow(urls)
-  const signer = signerFor(context, asked.url, asked.private)
+  const signer = signerFor(context, params.url, params.private)
   let reply: Reply = {
     kind: 'refused',
     reason: `${hostPort.host} runs no such tracker, according to its DNS record (BEP 34)`,
     retrySeconds: NO_TRACKER_RETRY_SECONDS,
   }
   for (const url of urls) {
-    reply = await announceAt(context, { ...asked, url, signer })
+    reply = await announceAt(context, { ...params, url, signer })
     if (reply.kind !== 'silent') break
   }
   return reply

@@ -73,16 +73,16 @@ export class Scrapes {
   }
 
   private async scrapeBatch(url: string, torrents: readonly ScrapeEntry[]): Promise<void> {
-    for (const one of torrents) one.dueMs = Number.POSITIVE_INFINITY
+    for (const entry of torrents) entry.dueMs = Number.POSITIVE_INFINITY
     const infoHashes = torrents.map(({ infoHash }) => infoHash)
     const counts = await (/^udp:/i.test(url) ? this.scrapeUdp(url, infoHashes) : this.scrapeHttp(url, infoHashes))
     if (this.stopping.signal.aborted) return
-    for (const [i, one] of torrents.entries()) {
+    for (const [i, entry] of torrents.entries()) {
       const result = counts?.[i]
-      if (result === undefined) one.urlIndex = (one.urlIndex + 1) % one.urls.length
+      if (result === undefined) entry.urlIndex = (entry.urlIndex + 1) % entry.urls.length
       // Try the next tracker immediately. After the last one, start over at the next interval.
-      one.dueMs = performance.now() + (result === undefined && one.urlIndex > 0 ? 0 : SCRAPE_INTERVAL_MS)
-      if (result !== undefined && this.entries.has(one)) one.onCounts(url, result)
+      entry.dueMs = performance.now() + (result === undefined && entry.urlIndex > 0 ? 0 : SCRAPE_INTERVAL_MS)
+      if (result !== undefined && this.entries.has(entry)) entry.onCounts(url, result)
     }
     if (counts === null) this.scheduleBatch()
   }

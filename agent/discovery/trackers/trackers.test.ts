@@ -288,9 +288,9 @@ test('a `completed` that is in flight during a pause is not repeated', async () 
 test('a download that ends just before the session does sends `completed` before `stopped`', async () => {
   const tracker = await fakeTracker()
   const trackers = agent([tracker.udp])
-  const { its, answered: responded } = session(trackers, tracker.udp)
+  const { its: torrentTrackers, answered: responded } = session(trackers, tracker.udp)
   await responded
-  its.completed()
+  torrentTrackers.completed()
   await trackers.stop()
   assert.deepEqual(eventsOf(tracker), ['started', 'completed', 'stopped'])
 })

@@ -357,10 +357,10 @@ class Torrent implements TorrentTrackers {
   }
 
   setTiers(tiers: Urls, extraTiers: Urls = [], reset: readonly string[] = []): void {
-    const own = new Set(tiers.flat())
+    const ownTrackers = new Set(tiers.flat())
     this.lists[0]!.set(tiers, trackerUrlError, reset)
     this.lists[1]!.set(
-      extraTiers.map((urls) => urls.filter((url) => !own.has(url))),
+      extraTiers.map((urls) => urls.filter((url) => !ownTrackers.has(url))),
       trackerUrlError,
       reset,
     )
@@ -374,12 +374,12 @@ class Torrent implements TorrentTrackers {
 
   view(): TrackerView[] {
     const nowMs = performance.now()
-    const [own, extraTiers] = this.lists as [Tiers, Tiers]
-    const firstExtraTier = Math.max(-1, ...own.trackers.map(({ tier }) => tier)) + 1
-    return [...own.trackers, ...extraTiers.trackers].map((tracker, i) => {
+    const [ownTrackers, extraTiers] = this.lists as [Tiers, Tiers]
+    const firstExtraTier = Math.max(-1, ...ownTrackers.trackers.map(({ tier }) => tier)) + 1
+    return [...ownTrackers.trackers, ...extraTiers.trackers].map((tracker, i) => {
       const { url, tier, state, message, lastEndpoint, seeders, leechers, dueMs } = tracker
       return {
-        ...{ tracker: trackerOrigin(url), tier: i < own.trackers.length ? tier : firstExtraTier + tier },
+        ...{ tracker: trackerOrigin(url), tier: i < ownTrackers.trackers.length ? tier : firstExtraTier + tier },
         ...{ state, message, lastEndpoint, seeders, leechers },
         nextMs:
           state === 'working' || (state === 'failing' && dueMs < 1e15) ? Math.max(0, dueMs - nowMs) : null,
@@ -395,7 +395,7 @@ class Torrent implements TorrentTrackers {
     for (const tiers of this.lists)
       for (const announce of tiers.takeDue(nowMs, stats))
         this.shared.pacer.schedule(trackerOrigin(announce.tracker.url), stats.left > 0 ? 'leecher' : 'seeder', () => {
-          if (this.phase === 'running') void this.ask(tiers, announce)
+          if (this.phase === 'running') void this.runAnnounce(tiers, announce)
         })
     // An announce that was sent synchronously has re-entered this method and set a timer.
     clearTimeout(this.timer)
@@ -405,7 +405,7 @@ class Torrent implements TorrentTrackers {
     this.timer = setTimeout(() => this.tick(), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
   }
 
-  private async ask(tiers: Tiers, announce: PendingAnnounce): Promise<void> {
+  private async runAnnounce(tiers: Tiers, announce: PendingAnnounce): Promise<void> {
     const { url, isRegistered } = announce.tracker
     tiers.recordSent(announce.tracker, performance.now())
     this.tick()

@@ -51,7 +51,7 @@ class World {
 
   send(addresses: readonly string[], done: (outcome: Outcome) => void = () => {}): () => void {
     const name = `#${++this.requestCount}`
-    const cancel = this.requests.ask(this.clock.now(), {
+    const cancel = this.requests.request(this.clock.now(), {
       endpoints: addresses.map((address) => ({ address, port: 6969 })),
       buildRequest: (connectionId, transactionId) => ({
         ...{ kind: 'scrape', connectionId, transactionId, infoHashes: [new Uint8Array(20)] },

@@ -106,7 +106,7 @@ export class UdpRequests {
   }
 
   /** Starts a request. Returns a function that cancels it. */
-  ask(nowMs: number, spec: UdpRequestSpec): () => void {
+  request(nowMs: number, spec: UdpRequestSpec): () => void {
     const penalty = ({ unresponsiveAtMs }: Server): number => (nowMs - unresponsiveAtMs < PENALTY_MS ? unresponsiveAtMs : LONG_AGO)
     const servers = spec.endpoints.map((endpoint) => this.serverOf(endpoint))
     const request: Pending = {

@@ -64,7 +64,7 @@ export function openUdpTrackers(hosts: TrackerHosts): UdpTrackers {
   }
   return {
     send(spec) {
-      const cancel = requests.ask(now(), spec)
+      const cancel = requests.request(now(), spec)
       wake()
       return cancel
     },

@@ -12,7 +12,7 @@ import { openStore } from '../store.ts'
 import { nameRulesAt } from './name-rules.ts'
 import { foldCase, legacyNamesOf, namesOf, originalPaths, POSIX_RULES } from './names.ts'
 
-const named = (name: string, ...paths: string[][]): Contents => {
+const contentsWith = (name: string, ...paths: string[][]): Contents => {
   const contents = torrent(
     paths.map(() => BLOCK),
     BLOCK,
@@ -22,7 +22,7 @@ const named = (name: string, ...paths: string[][]): Contents => {
 }
 const WINDOWS_RULES = { ...POSIX_RULES, windows: true, fold: foldCase }
 const pathsOf = (...paths: string[][]): string[] =>
-  namesOf(named('t', ...paths), WINDOWS_RULES).map((path) => path.slice(1).join('/'))
+  namesOf(contentsWith('t', ...paths), WINDOWS_RULES).map((path) => path.slice(1).join('/'))
 
 test('a POSIX file system gets names as the torrent spells them, up to its own length limit', async () => {
   const paths = [
@@ -34,7 +34,7 @@ test('a POSIX file system gets names as the torrent spells them, up to its own l
     'a\\b ',
     `${'é'.repeat(125)}x.mkv`,
   ]
-  const contents = named('t', ...paths.map((path) => path.split('/')), [`${'x'.repeat(300)}.mkv`])
+  const contents = contentsWith('t', ...paths.map((path) => path.split('/')), [`${'x'.repeat(300)}.mkv`])
   const root = newFolder()
   const found = namesOf(contents, await nameRulesAt(root, originalPaths(contents)))
   assert.deepEqual(
@@ -54,7 +54,7 @@ test('torrents of earlier versions keep the names that those versions gave them'
     [`${'x'.repeat(250)}.mkv`],
   ]
   assert.deepEqual(
-    legacyNamesOf(named('R.E.M.', ...paths)).map((path) => path.join('/')),
+    legacyNamesOf(contentsWith('R.E.M.', ...paths)).map((path) => path.join('/')),
     ['Live_ 1999/Why_.flac', '_aux.c', 'Docs/a', 'Docs/A (2)', '_a_', `${'x'.repeat(236)}.mkv`].map(
       (path) => `R.E.M_/${path}`,
     ),
@@ -114,15 +114,15 @@ test('random names never produce a duplicate path or escape the directory, on PO
     const paths = Array.from({ length: 1 + random.below(6) }, () =>
       Array.from({ length: 1 + random.below(4) }, name),
     )
-    const found = namesOf(named(name(), ...paths), WINDOWS_RULES).map((path) => path.join('/'))
+    const found = namesOf(contentsWith(name(), ...paths), WINDOWS_RULES).map((path) => path.join('/'))
     for (const path of found)
       for (const { resolve, sep } of [posix, win32]) {
         const root = resolve(sep, 'root')
         assert.ok(resolve(root, path).startsWith(root + sep), JSON.stringify([paths, path]))
       }
-    const spelled = namesOf(named(name(), ...paths), POSIX_RULES).map((path) => path.join('/'))
-    for (const path of spelled) assert.equal(posix.resolve('/root', path), `/root/${path}`)
-    assert.equal(new Set(spelled).size, spelled.length)
+    const actual = namesOf(contentsWith(name(), ...paths), POSIX_RULES).map((path) => path.join('/'))
+    for (const path of actual) assert.equal(posix.resolve('/root', path), `/root/${path}`)
+    assert.equal(new Set(actual).size, actual.length)
     const keys = found.map((path) => path.normalize('NFKC').toLowerCase())
     assert.equal(new Set(keys).size, keys.length, JSON.stringify([paths, found]))
   }
@@ -131,7 +131,7 @@ test('random names never produce a duplicate path or escape the directory, on PO
 test('keeps the files of a torrent with path traversal inside its directory', async () => {
   const top = newFolder()
   const folder = join(top, 'a/b/downloads')
-  const contents = named('..', ['..', '..', 'evil'], ['/etc/evil'])
+  const contents = contentsWith('..', ['..', '..', 'evil'], ['/etc/evil'])
   const disk = new Disk()
   const events = recordStoreEvents()
   const store = await openStore(contents, folder, disk, events)

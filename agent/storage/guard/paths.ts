@@ -15,7 +15,7 @@ export class Paths {
   /** The roots of the files before the operation. */
   private readonly roots: ReadonlySet<string>
   /** The paths of this torrent, and those of other torrents by top-level path. */
-  private own: Reservations | null = null
+  private ownReservations: Reservations | null = null
   private readonly others = new Map<string, Promise<Reservations>>()
   /** Whether a resolved directory is in the allowed zone. */
   private readonly allowed = new Map<string, boolean>()
@@ -59,9 +59,9 @@ export class Paths {
    */
   async freePath(file: number, wanted: Location): Promise<Location> {
     const { root } = wanted
-    if (this.own === null) {
-      this.own = new Reservations()
-      for (const record of this.ledger.files) this.own.add(record.path)
+    if (this.ownReservations === null) {
+      this.ownReservations = new Reservations()
+      for (const record of this.ledger.files) this.ownReservations.add(record.path)
     }
     let { path } = wanted
     const blocked = await this.blockedDirectory(wanted)
@@ -73,10 +73,10 @@ export class Paths {
     const base = path
     for (let number = 2; ; number++) {
       const isReserved =
-        (path !== this.ledger.files[file]!.path && this.own.has(path)) ||
+        (path !== this.ledger.files[file]!.path && this.ownReservations.has(path)) ||
         (await this.reservedByOthers(root, path))
       if (!isReserved && !(await exists(join(root, path)))) {
-        this.own.add(path)
+        this.ownReservations.add(path)
         return { root, path }
       }
       path = join(dirname(base), numbered(basename(base), number, true))

@@ -11,14 +11,14 @@ import { HashBatcher } from './batcher.ts'
 async function activeBatcher(t: TestContext): Promise<HashBatcher> {
   t.mock.method(performance, 'now', () => 0)
   const batcher = new HashBatcher()
-  await batcher.sum([Buffer.alloc(16 << 20)])
+  await batcher.sha1([Buffer.alloc(16 << 20)])
   return batcher
 }
 
 test('does not batch pieces at a low download rate', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] })
-  const sum = new HashBatcher().sum([Buffer.alloc(1000)])
-  assert.notEqual(await Promise.race([sum, new Promise(setImmediate)]), undefined)
+  const digest = new HashBatcher().sha1([Buffer.alloc(1000)])
+  assert.notEqual(await Promise.race([digest, new Promise(setImmediate)]), undefined)
 })
 
 test('returns correct hashes for batches of one to nine pieces and for mixed lengths', async (t) => {
@@ -32,7 +32,7 @@ test('returns correct hashes for batches of one to nine pieces and for mixed len
   const hashes = await Promise.all(
     pieces.map((piece) => {
       const cut = Math.floor(piece.length / 128) * 64
-      return batcher.sum([piece.subarray(0, cut), piece.subarray(cut)])
+      return batcher.sha1([piece.subarray(0, cut), piece.subarray(cut)])
     }),
   )
   for (const [i, piece] of pieces.entries())
@@ -47,6 +47,6 @@ test('flushes a batch as soon as it reaches its memory limit', async (t) => {
   const batcher = await activeBatcher(t)
   t.mock.timers.enable({ apis: ['setTimeout'] })
   batcher.maxBytes = 2500
-  const hashes = Promise.all([1, 2].map((byte) => batcher.sum([Buffer.alloc(1000, byte)])))
+  const hashes = Promise.all([1, 2].map((byte) => batcher.sha1([Buffer.alloc(1000, byte)])))
   assert.notEqual(await Promise.race([hashes, new Promise(setImmediate)]), undefined)
 })

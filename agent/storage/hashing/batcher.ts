@@ -14,7 +14,7 @@ const FAST_MS = 400
 
 type Batch = {
   readonly pieces: Parts[]
-  readonly callbacks: ((sum: Uint8Array) => void)[]
+  readonly callbacks: ((digest: Uint8Array) => void)[]
   /** True if a piece was added since the last timer tick. */
   grown: boolean
 }
@@ -30,7 +30,7 @@ export class HashBatcher {
   private sinceBytes = 0
 
   /** Returns the SHA-1 hash of `parts`, which must not be modified until the promise resolves. */
-  sum(parts: Parts): Promise<Uint8Array> {
+  sha1(parts: Parts): Promise<Uint8Array> {
     return new Promise((resolve) => {
       const lengthBytes = lengthOf(parts)
       const batch = this.batches.get(lengthBytes) ?? { pieces: [], callbacks: [], grown: false }
@@ -38,7 +38,7 @@ export class HashBatcher {
       batch.grown = this.timer !== null
       batch.callbacks.push(resolve)
       const fit = this.isFast(lengthBytes) ? Math.max(2, Math.floor(this.maxBytes / lengthBytes)) : 1
-      if (batch.pieces.push(parts) >= Math.min(lanesCount(), fit)) void this.hash(lengthBytes, batch)
+      if (batch.pieces.push(parts) >= Math.min(lanesCount(), fit)) void this.hashBatch(lengthBytes, batch)
       else this.timer ??= setTimeout(this.flushIdle, BATCH_WAIT_MS)
     })
   }
@@ -59,14 +59,14 @@ export class HashBatcher {
   private readonly flushIdle = (): void => {
     for (const [lengthBytes, batch] of this.batches)
       if (batch.grown) batch.grown = false
-      else void this.hash(lengthBytes, batch)
+      else void this.hashBatch(lengthBytes, batch)
     this.timer = this.batches.size === 0 ? null : setTimeout(this.flushIdle, BATCH_WAIT_MS)
   }
 
-  private async hash(lengthBytes: number, { pieces, callbacks }: Batch): Promise<void> {
+  private async hashBatch(lengthBytes: number, { pieces, callbacks }: Batch): Promise<void> {
     this.batches.delete(lengthBytes)
     // The queue of asynchronous native calls is limited. If it is full, hash synchronously.
     const hashes = await hashManyAsync('sha1', pieces).catch(() => hashMany('sha1', pieces))
-    for (const [i, sum] of hashes.entries()) callbacks[i]!(sum)
+    for (const [i, digest] of hashes.entries()) callbacks[i]!(digest)
   }
 }

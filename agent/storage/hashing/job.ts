@@ -77,11 +77,11 @@ function hashBatch(reader: Reader, lengthBytes: number, kind: HashKind, into: re
     if (isAllZeros(bytes)) into[i]!.set(hashOfZeros(lengthBytes))
     else found.push({ bytes, into: into[i]! })
   }
-  const each = hashMany(
+  const digests = hashMany(
     'sha1',
     found.map(({ bytes }) => [bytes]),
   )
-  for (const [i, sum] of each.entries()) found[i]!.into.set(sum)
+  for (const [i, sum] of digests.entries()) found[i]!.into.set(sum)
 }
 
 /** True if all bytes are zero. Real data usually fails the comparison in the first bytes. */
@@ -103,17 +103,17 @@ function setRoot(leaves: Uint8Array, into: Uint8Array): void {
  */
 function hashPiece(reader: Reader, lengthBytes: number, kind: HashKind, into: Uint8Array): void {
   let hash: Hash | null = null
-  let whole = true
+  let isComplete = true
   const leaves: Uint8Array[] = []
   for (let done = 0; done < lengthBytes; done += READ_BYTES) {
     const bytes = buffer.subarray(0, Math.min(READ_BYTES, lengthBytes - done))
-    whole = reader.fill(bytes) && whole
+    isComplete = reader.fill(bytes) && isComplete
     if (kind !== 'sha1') leaves.push(hashLeaves(bytes.subarray(0, reader.filledBytes)))
     if (kind === 'merkle' || (hash === null && isAllZeros(bytes))) continue
     hash ??= zerosHashed(done)
     hash.update(bytes)
   }
-  if (!whole) return
+  if (!isComplete) return
   if (kind !== 'merkle') into.set(hash?.digest() ?? hashOfZeros(lengthBytes))
   if (kind === 'sha1') return
   setRoot(Buffer.concat(leaves), into)
@@ -149,7 +149,7 @@ class Reader {
 
   /** Fills `into` with the next bytes. Returns false if a file was unreadable or too short. */
   fill(into: Buffer): boolean {
-    let whole = true
+    let isComplete = true
     this.filledBytes = 0
     for (let done = 0; done < into.length; ) {
       const { file, offsetBytes, lengthBytes } = this.parts[this.part]!
@@ -157,7 +157,7 @@ class Reader {
       const view = into.subarray(done, done + length)
       if (file === null) view.fill(0)
       else if (typeof file !== 'number') view.set(file.subarray(this.read, this.read + length))
-      else whole = readWhole(file, view, offsetBytes + this.read) && whole
+      else isComplete = readWhole(file, view, offsetBytes + this.read) && isComplete
       done += length
       if (file !== null) this.filledBytes = done
       this.read += length
@@ -166,7 +166,7 @@ class Reader {
         this.read = 0
       }
     }
-    return whole
+    return isComplete
   }
 }
 

@@ -88,14 +88,14 @@ export class HashPool {
     if (thread === undefined || thread.onResult !== null || !this.threads.has(thread)) return
     if (thread.idle !== null) clearTimeout(thread.idle)
     thread.idle = null
-    const one = this.waiting.shift()
-    if (one === undefined) {
+    const queued = this.waiting.shift()
+    if (queued === undefined) {
       thread.worker.unref()
       thread.idle = setTimeout(() => void this.end(thread), IDLE_MS).unref()
       return
     }
-    thread.onResult = one.onResult
+    thread.onResult = queued.onResult
     thread.worker.ref()
-    thread.worker.postMessage(one.job)
+    thread.worker.postMessage(queued.job)
   }
 }

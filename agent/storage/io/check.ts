@@ -70,19 +70,19 @@ function* runsOf({ files, pieces }: HashPiecesOptions): Generator<Run> {
 }
 
 async function hashRun(options: HashPiecesOptions, first: number, count: number): Promise<void> {
-  const { files, pool, hashes: sums, signal } = options
+  const { files, pool, hashes: kind, signal } = options
   const { pieceLengthBytes, lengthBytes } = files.layout.contents
   const begin = first * pieceLengthBytes
   const length = Math.min(lengthBytes - begin, count * pieceLengthBytes)
   const hashes = await files
-    .open(begin, length, (parts) => pool.hash({ parts, pieceLengthBytes, kind: sums }))
+    .open(begin, length, (parts) => pool.hash({ parts, pieceLengthBytes, kind: kind }))
     .catch(() => null)
   if (hashes === null && count > 1) {
     // A file is missing or cannot be opened. Retry piece by piece, since other files may be readable.
     for (let i = 0; i < count && !signal.aborted; i++) await hashRun(options, first + i, 1)
     return
   }
-  const hashBytes = HASH_BYTES[sums]
+  const hashBytes = HASH_BYTES[kind]
   for (let i = 0; i < count; i++) {
     const hash = hashes?.subarray(i * hashBytes, (i + 1) * hashBytes)
     options.hashed(first + i, hash?.some((byte) => byte !== 0) ? hash : null)

@@ -98,7 +98,7 @@ function sha1Digest(expected: Uint8Array, batcher: HashBatcher): Digest {
     update: (bytes) => void (hash ??= createHash('sha1')).update(bytes),
     matches: () => hash?.digest().equals(expected) ?? false,
     verifyInMemory:
-      lanesCount() > 1 ? async (parts) => Buffer.compare(await batcher.sum(parts), expected) === 0 : null,
+      lanesCount() > 1 ? async (parts) => Buffer.compare(await batcher.sha1(parts), expected) === 0 : null,
   }
 }
 

@@ -80,9 +80,9 @@ export async function end({ store, disk }: Opened): Promise<void> {
 
 export async function fetch({ store, disk, events }: Opened, pieces: Iterable<number>): Promise<void> {
   for (const piece of pieces) {
-    const whole = BYTES.subarray(piece * PIECE, (piece + 1) * PIECE)
-    for (let begin = 0; begin < whole.length; begin += BLOCK)
-      await send(disk, store, piece, begin, whole.subarray(begin, begin + BLOCK))
+    const pieceData = BYTES.subarray(piece * PIECE, (piece + 1) * PIECE)
+    for (let begin = 0; begin < pieceData.length; begin += BLOCK)
+      await send(disk, store, piece, begin, pieceData.subarray(begin, begin + BLOCK))
     store.verify(piece)
     assert.deepEqual(await events.next('onVerified'), [piece, true, null])
   }
@@ -93,7 +93,7 @@ export const range = (from: number, to: number): number[] =>
 export const verifiedPieces = ({ store }: Opened): number[] =>
   range(0, ALL).filter((piece) => store.have[piece >> 3]! & (0x80 >> (piece & 7)))
 
-export async function whole(paths: StoragePaths, options?: StoreOptions): Promise<void> {
+export async function pieceData(paths: StoragePaths, options?: StoreOptions): Promise<void> {
   const first = await begin(paths, options)
   await fetch(first, range(0, ALL))
   await end(first)

@@ -63,7 +63,7 @@ export function removePeerPiece(t: Torrent, peer: Peer, piece: number): boolean 
     peer.pieces = 0
     peer.wantedPieces = 0
     peer.startablePieces = 0
-    for (let one = 0; one < piecesCount; one++) if (one !== piece) addPeerPiece(t, peer, one)
+    for (let other = 0; other < piecesCount; other++) if (other !== piece) addPeerPiece(t, peer, other)
   } else {
     if (!hasBit(peer.bitfield, piece)) return false
     clearBit(peer.bitfield, piece)

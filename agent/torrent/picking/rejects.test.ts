@@ -34,7 +34,7 @@ class Fixture {
     const known: Partial<Effects> = {
       request: (...request) => this.pending.push(request),
       cancel: (peer, piece, begin) => {
-        this.pending = this.pending.filter((one) => one[0] !== peer || one[1] !== piece || one[2] !== begin)
+        this.pending = this.pending.filter((candidate) => candidate[0] !== peer || candidate[1] !== piece || candidate[2] !== begin)
       },
       interested: () => this.interest.push('interested'),
       notInterested: () => this.interest.push('not interested'),
@@ -62,8 +62,8 @@ class Fixture {
 
   /** Rejects all pending requests, chokes and then unchokes, in the order that Transmission uses. */
   serveAgain(peer: PeerNumber, meanwhile: (peer: Peer) => void = () => {}): void {
-    const ofPeer = this.pending.filter((one) => one[0] === peer)
-    this.pending = this.pending.filter((one) => one[0] !== peer)
+    const ofPeer = this.pending.filter((candidate) => candidate[0] === peer)
+    this.pending = this.pending.filter((candidate) => candidate[0] !== peer)
     for (const [, piece, begin, length] of ofPeer) this.handleEvent({ kind: 'reject', peer, piece, begin, length })
     this.handleEvent({ kind: 'choke', peer })
     meanwhile(this.torrent.peers.get(peer)!)

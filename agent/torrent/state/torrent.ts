@@ -128,7 +128,7 @@ export class Torrent {
 
   /** True if the piece has an unresolved hash failure. */
   hasHashFailure(piece: number): boolean {
-    return this.hashFailures.length > 0 && this.hashFailures.some((one) => one.piece === piece)
+    return this.hashFailures.length > 0 && this.hashFailures.some((candidate) => candidate.piece === piece)
   }
 
   lengthOf(piece: number): number {
@@ -161,7 +161,7 @@ export type HashFailure = {
 
 export type Spread = {
   /** Bitfield of the pieces that have been uploaded or seen at another peer. */
-  readonly given: Uint8Array
+  readonly distributed: Uint8Array
   left: number
   /** Scan cursor, shared so that different peers get different suggestions. */
   next: number

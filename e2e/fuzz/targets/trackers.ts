@@ -122,7 +122,7 @@ export const trackerTargets = (): FuzzTarget[] => [
       () => random.word(),
       new TrackerHosts(),
     )
-    requests.ask(0, {
+    requests.request(0, {
       endpoints: [from],
       buildRequest: (connectionId, transactionId) => ({
         ...{ kind: 'scrape', connectionId, transactionId, infoHashes: [new Uint8Array(20)] },

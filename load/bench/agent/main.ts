@@ -6,7 +6,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { complain, parseOr } from '@skep/cli/errors.ts'
+import { printErrorLines, parseOr } from '@skep/cli/errors.ts'
 import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { printGoals } from '../rivals/report.ts'
@@ -137,7 +137,7 @@ async function main(args: string[]): Promise<number> {
   const options = command.opts<Options>()
   if (options.inside === true) return run(options)
   if (!canNamespace()) {
-    complain('this needs Linux and root, for a network of its own')
+    printErrorLines('this needs Linux and root, for a network of its own')
     return 1
   }
   // Install missing clients before entering the isolated network namespace.

@@ -9,7 +9,7 @@ import { loadavg, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { complain, parseOr } from '@skep/cli/errors.ts'
+import { printErrorLines, parseOr } from '@skep/cli/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { textIn } from '@skep/testing/harness/suite.ts'
 import { trackerReady } from '@skep/testing/harness/tracker.ts'
@@ -202,7 +202,7 @@ async function main(args: string[]): Promise<number> {
   const { seconds, only } = program.opts<{ seconds: number; only: string }>()
   const k6 = findK6()
   if (k6 === undefined) {
-    complain(HOW_TO_GET_K6)
+    printErrorLines(HOW_TO_GET_K6)
     return UNAVAILABLE
   }
   const folder = mkdtempSync(join(tmpdir(), 'skep-bench-k6-'))
@@ -218,7 +218,7 @@ async function main(args: string[]): Promise<number> {
       try {
         rows.push(await measure(variant, k6, `udp://127.0.0.1:${port}/announce`, folder, seconds))
       } catch (error) {
-        complain((error as Error).message)
+        printErrorLines((error as Error).message)
       }
       process.stderr.write(`${variant.name}: done\n`)
     }

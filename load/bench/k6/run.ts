@@ -6,7 +6,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Command, InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { complain, parseOr } from '@skep/cli/errors.ts'
+import { printErrorLines, parseOr } from '@skep/cli/errors.ts'
 import { FAILURE, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { buildK6, fetchK6, findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { bridgeAddress, newToken } from '../../bridge/command.ts'
@@ -85,7 +85,7 @@ async function main(args: string[]): Promise<number> {
 }
 
 function exitWith(text: string, code: number): number {
-  complain(text)
+  printErrorLines(text)
   return code
 }
 

@@ -41,7 +41,7 @@ async function post(
     body,
     signal,
   }).catch(() => {
-    throw new CallError('unavailable', clusterMessages.value.silent)
+    throw new CallError('unavailable', clusterMessages.value.notResponding)
   })
   if (response.ok) return response
   const { code = 'unknown', message = response.statusText } = (await response.json().catch(() => ({}))) as {

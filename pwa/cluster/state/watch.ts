@@ -17,7 +17,7 @@ export const instances = signal<readonly Instance[]>([])
 export const events = signal<ReadonlyMap<string, readonly ClusterEvent[]>>(new Map())
 /** Metric samples, one per poll. */
 export const samples = signal<readonly Sample[]>([])
-export const promises = signal(INITIAL_INVARIANT_STATE)
+export const invariants = signal(INITIAL_INVARIANT_STATE)
 let last: { readonly atMs: number; readonly instances: readonly Instance[] } | null = null
 /** True if the cluster rejected the token. */
 export const tokenRejected = signal(false)
@@ -42,15 +42,15 @@ export function watch(): () => void {
 async function poll(): Promise<void> {
   try {
     const first = upgraded(await call<Status>('Status'))
-    const own = first.name ?? ''
+    const ownName = first.name ?? ''
     const known = [
       ...(first.raft?.members ?? []),
       ...instances.value.map(({ name }) => ({ name, connection: '' })),
     ]
     const others = known.filter(
-      ({ name }, i) => name !== own && known.findIndex((one) => one.name === name) === i,
+      ({ name }, i) => name !== ownName && known.findIndex((one) => one.name === name) === i,
     )
-    const told = await Promise.all(
+    const statuses = await Promise.all(
       others.map(async ({ name, connection }) => {
         // A replica that its peers cannot reach may still respond to us. Use a short timeout if it did not
         // last time.
@@ -60,7 +60,7 @@ async function poll(): Promise<void> {
         return [name, await call<Status>('Status', {}, name, timeoutMs).then(upgraded, () => null)] as const
       }),
     )
-    const all = new Map([[own, first] as const, ...told])
+    const all = new Map([[ownName, first] as const, ...statuses])
     const now = { atMs: Date.now(), instances: instancesOf(all) }
     const seen = await Promise.all(
       [...all]
@@ -73,10 +73,10 @@ async function poll(): Promise<void> {
       samples.value = withSample(samples.value, last, now)
       instances.value = now.instances
       events.value = new Map(seen)
-      promises.value = checkInvariants(
-        promises.value,
+      invariants.value = checkInvariants(
+        invariants.value,
         now.instances,
-        seen.map(([, told]) => leaderTermsOf(told)),
+        seen.map(([, statuses]) => leaderTermsOf(statuses)),
       )
       last = now
     })

@@ -9,7 +9,7 @@ import { Icon } from '../icon.tsx'
 type Props = { readonly torrents: readonly string[]; readonly labels: readonly string[] }
 
 export function Labels({ torrents, labels }: Props) {
-  const w = lazyMessages.value
+  const t = lazyMessages.value
   const [text, setText] = useState('')
   const [problem, setProblem] = useState('')
   const datalistId = useId()
@@ -29,12 +29,12 @@ export function Labels({ torrents, labels }: Props) {
         setText('')
       }}
     >
-      <span>{w.labels}</span>
+      <span>{t.labels}</span>
       {labels.map((label) => (
         <button
           key={label}
           type="button"
-          aria-label={w.removeLabel(label)}
+          aria-label={t.removeLabel(label)}
           onClick={() => change({ remove: [label] })}
         >
           <bdi>{label}</bdi> <Icon name="close" />
@@ -45,11 +45,11 @@ export function Labels({ torrents, labels }: Props) {
           value={text}
           list={datalistId}
           maxLength={50}
-          placeholder={w.newLabel}
-          aria-label={w.newLabel}
+          placeholder={t.newLabel}
+          aria-label={t.newLabel}
           onInput={({ currentTarget }) => setText(currentTarget.value)}
         />
-        <button type="submit">{w.addLabel}</button>
+        <button type="submit">{t.addLabel}</button>
       </span>
       <datalist id={datalistId}>
         {allLabels.value

@@ -10,10 +10,10 @@ type Choice = {
   readonly name: string
   /** Undefined if the selected torrents have different limits. */
   readonly value: number | null | undefined
-  readonly choose: (value: number | null) => void
+  readonly onChange: (value: number | null) => void
 }
 
-export function Rate({ name, value, choose }: Choice) {
+export function Rate({ name, value, onChange }: Choice) {
   const known = RATES.some((each) => each === value)
   return (
     <label class="field">
@@ -21,7 +21,7 @@ export function Rate({ name, value, choose }: Choice) {
       <select
         value={String(value)}
         onChange={({ currentTarget }) =>
-          choose(currentTarget.value === 'null' ? null : Number(currentTarget.value))
+          onChange(currentTarget.value === 'null' ? null : Number(currentTarget.value))
         }
       >
         {[...RATES, ...(known ? [] : [value])].map((each) => (

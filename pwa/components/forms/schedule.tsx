@@ -5,7 +5,7 @@ import { language, messages } from '../../state/preferences.ts'
 import { Switch } from '../switch.tsx'
 
 type Times = NonNullable<Settings['alternative']['schedule']>
-type Props = { readonly times: Times | null; readonly choose: (times: Times | null) => void }
+type Props = { readonly times: Times | null; readonly onChange: (times: Times | null) => void }
 
 const WORKDAYS: Times = { fromMinute: 8 * 60, toMinute: 18 * 60, days: [1, 2, 3, 4, 5] }
 /** Monday first. */
@@ -16,8 +16,8 @@ const SUNDAY = Date.UTC(2023, 0, 1)
 const clock = (minute: number): string =>
   [Math.floor(minute / 60), minute % 60].map((part) => String(part).padStart(2, '0')).join(':')
 
-export function Schedule({ times, choose }: Props) {
-  const w = messages.value
+export function Schedule({ times, onChange }: Props) {
+  const t = messages.value
   const day = (style: 'short' | 'long', day: number): string =>
     new Date(SUNDAY + day * 86_400_000).toLocaleDateString(language.value, {
       weekday: style,
@@ -32,18 +32,18 @@ export function Schedule({ times, choose }: Props) {
         value={clock(times![end])}
         onChange={({ currentTarget }) => {
           const [hours, minutes] = currentTarget.value.split(':').map(Number)
-          if (minutes !== undefined) choose({ ...times!, [end]: hours! * 60 + minutes })
+          if (minutes !== undefined) onChange({ ...times!, [end]: hours! * 60 + minutes })
         }}
       />
     </label>
   )
   return (
     <>
-      <Switch name={w.schedule} on={times !== null} turn={(on) => choose(on ? WORKDAYS : null)} />
+      <Switch name={t.schedule} on={times !== null} onChange={(on) => onChange(on ? WORKDAYS : null)} />
       {times === null ? null : (
         <>
           <div class="times">
-            {time(w.from, 'fromMinute')} {time(w.until, 'toMinute')}
+            {time(t.from, 'fromMinute')} {time(t.to, 'toMinute')}
           </div>
           <div class="days">
             {DAYS.map((each) => {
@@ -55,7 +55,7 @@ export function Schedule({ times, choose }: Props) {
                   type="button"
                   aria-pressed={on}
                   aria-label={day('long', each)}
-                  onClick={() => choose(days.length === 0 ? null : { ...times, days })}
+                  onClick={() => onChange(days.length === 0 ? null : { ...times, days })}
                 >
                   {day('short', each).slice(0, 2)}
                 </button>

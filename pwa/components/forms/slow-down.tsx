@@ -10,8 +10,8 @@ import { Rate } from './rate.tsx'
 
 type Props = { readonly alternative: Settings['alternative']; readonly close: () => void }
 
-export function SlowDown({ alternative, close }: Props) {
-  const w = messages.value
+export function AlternativeLimitsDialog({ alternative, close }: Props) {
+  const t = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
   const [down, setDown] = useState<number | null>(null)
   const [up, setUp] = useState<number | null>(null)
@@ -23,16 +23,16 @@ export function SlowDown({ alternative, close }: Props) {
   return (
     <dialog ref={dialog} aria-labelledby="slow-down" onClose={close}>
       <form method="dialog">
-        <h2 id="slow-down">{w.slower}</h2>
+        <h2 id="slow-down">{t.useAlternativeLimits}</h2>
         <p class="hint">
           {lazyMessages.value.chooseLimit} {lazyMessages.value.lowerLimit}
         </p>
-        <Rate name={w.down} value={down} choose={setDown} />
-        <Rate name={w.up} value={up} choose={setUp} />
+        <Rate name={t.down} value={down} onChange={setDown} />
+        <Rate name={t.up} value={up} onChange={setUp} />
         <div class="actions">
-          <button type="submit">{w.cancel}</button>
+          <button type="submit">{t.cancel}</button>
           <button type="submit" class="main" disabled={down === null && up === null} onClick={apply}>
-            {w.slower}
+            {t.useAlternativeLimits}
           </button>
         </div>
       </form>

@@ -8,24 +8,24 @@ import { Rate } from './rate.tsx'
 import { Switch } from '../switch.tsx'
 
 type Rule = Settings['slowSeeding']
-type Props = { readonly rule: Rule; readonly choose: (rule: Rule) => void }
+type Props = { readonly rule: Rule; readonly onChange: (rule: Rule) => void }
 
 const RATIOS = [1, 1.5, 2, 3, 5, 10]
 const DEFAULT_RULE = { ratio: 2, up: 50_000 }
 
-export function SlowSeeding({ rule, choose }: Props) {
-  const w = lazyMessages.value
+export function SlowSeeding({ rule, onChange }: Props) {
+  const t = lazyMessages.value
   return (
     <>
-      <Switch name={w.slowAfter} on={rule !== null} turn={(on) => choose(on ? DEFAULT_RULE : null)} />
-      <p class="hint">{w.slowText}</p>
+      <Switch name={t.slowSeeding} on={rule !== null} onChange={(on) => onChange(on ? DEFAULT_RULE : null)} />
+      <p class="hint">{t.slowSeedingText}</p>
       {rule === null ? null : (
         <>
           <label class="field">
-            {w.fromRatio}
+            {t.shareRatio}
             <select
               value={rule.ratio}
-              onChange={({ currentTarget }) => choose({ ...rule, ratio: Number(currentTarget.value) })}
+              onChange={({ currentTarget }) => onChange({ ...rule, ratio: Number(currentTarget.value) })}
             >
               {[...new Set([...RATIOS, rule.ratio])].map((ratio) => (
                 <option key={ratio} value={ratio}>
@@ -35,9 +35,9 @@ export function SlowSeeding({ rule, choose }: Props) {
             </select>
           </label>
           <Rate
-            name={w.slowly}
+            name={t.slowSeedingLimit}
             value={rule.up}
-            choose={(up) => choose(up === null ? null : { ...rule, up })}
+            onChange={(up) => onChange(up === null ? null : { ...rule, up })}
           />
         </>
       )}

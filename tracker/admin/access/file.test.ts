@@ -211,7 +211,7 @@ test('parses info_hashes as hex, base32 or magnet links and rejects other text',
     `magnet:?xt=urn:btmh:1220${v2}`,
   ])
     assert.equal(readInfoHash(spelling), hex, spelling)
-  for (const wrong of [
+  for (const invalid of [
     '',
     'abc',
     `${hex}0`,
@@ -220,7 +220,7 @@ test('parses info_hashes as hex, base32 or magnet links and rejects other text',
     'magnet:?xt=urn:btih:zz',
     `${hex.slice(1)}g`,
   ])
-    assert.equal(readInfoHash(wrong), null, wrong)
+    assert.equal(readInfoHash(invalid), null, invalid)
 })
 
 test('lists the first 10 invalid lines and counts the rest', () => {

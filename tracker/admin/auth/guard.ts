@@ -35,7 +35,7 @@ export function isHostAllowed(host: string | undefined, names: readonly string[]
   const name = hostName(host)
   if (name === null) return false
   if (isIP(name) !== 0 || name === 'localhost') return true
-  return names.some((own) => name === own.toLowerCase() || name.startsWith(`${own.toLowerCase()}.`))
+  return names.some((allowed) => name === allowed.toLowerCase() || name.startsWith(`${allowed.toLowerCase()}.`))
 }
 
 /**

@@ -25,7 +25,7 @@ const REPLICA: ControlledReplica = {
   ...RUNNING_STUBS,
 }
 
-async function world(t: TestContext) {
+async function startFixture(t: TestContext) {
   const stored = new Map<string, StoredToken>()
   const tokens = new Tokens(() => 1_000_000)
   tokens.setRoot(['made-from-the-network-key'])
@@ -62,7 +62,7 @@ async function outcome(client: ClusterClient, call: keyof typeof METHOD_RULES): 
 }
 
 test('a role permits its own and lower calls, and a denial names the required role', async (t) => {
-  const { add, root } = await world(t)
+  const { add, root } = await startFixture(t)
   const clients = ROLES.map((role) => [role, add(`a-${role}`, role)] as const)
   for (const [call, { role: required }] of Object.entries(METHOD_RULES)) {
     const { name } = Cluster.method[call as keyof typeof METHOD_RULES]
@@ -78,7 +78,7 @@ test('a role permits its own and lower calls, and a denial names the required ro
 })
 
 test('revoking a token closes its streams, and revoked or expired tokens are rejected', async (t) => {
-  const { add, kept: stored } = await world(t)
+  const { add, kept: stored } = await startFixture(t)
   const ada = add('ada', 'reader')
   const watched = (async () => {
     for await (const _ of ada.watch({})) stored.clear()

@@ -85,10 +85,10 @@ function fieldsOf(schema: DescMessage, message: Message): string {
     .filter((field) => reflected.isSet(field))
     .map((field) => {
       const value = reflected.get(field)
-      const formatValue = (one: unknown): string =>
+      const formatValue = (item: unknown): string =>
         field.enum === undefined
-          ? textOf(one)
-          : (field.enum.value[one as number]?.localName.toLowerCase() ?? String(one))
+          ? textOf(item)
+          : (field.enum.value[item as number]?.localName.toLowerCase() ?? String(item))
       if (field.fieldKind !== 'list') return ` ${field.name}=${formatValue(value)}`
       const all = [...(value as Iterable<unknown>)]
       const more = all.length > MAX_LOGGED_ELEMENTS ? ` and ${all.length - MAX_LOGGED_ELEMENTS} more` : ''

@@ -164,11 +164,11 @@ test('changes are audited with caller, address, request and outcome, but without
   await assert.rejects(ada.stop({}))
   const hash = '07'.repeat(20)
   const [from, who] = ['127.0.0.1', { who: 'ada', role: 'operator' }]
-  const what = `ChangeAccess list=deny operation=add info_hashes=${hash},${hash},${hash} and 6 more`
+  const summary = `ChangeAccess list=deny operation=add info_hashes=${hash},${hash},${hash} and 6 more`
   assert.deepEqual(audits, [
     { who: 'root', role: 'admin', from, what: 'AddToken name=ada role=operator', outcome: 'done' },
     { ...who, from, what: 'ChangeSettings interval_seconds=900 publish=nobody', outcome: 'done' },
-    { ...who, from, what, outcome: 'done' },
+    { ...who, from, what: summary, outcome: 'done' },
     { ...who, from, what: 'AddPasskey name="b \\"c\\"=d"', outcome: 'done' },
     { ...who, from, what: 'RevokePasskey name=eve', outcome: 'not_found' },
     { ...who, from, what: 'Stop', outcome: 'permission_denied' },

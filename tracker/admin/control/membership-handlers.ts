@@ -28,16 +28,16 @@ const CUTS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
 
 /** Returns the handlers. `replica` throws the client-facing error if the replica is not a member yet. */
 export function membershipHandlers(replica: () => MemberCalls): Handlers {
-  const asked = async (request: Parameters<MemberCalls['members']>[0]): Promise<{ message: string }> => {
+  const submit = async (request: Parameters<MemberCalls['members']>[0]): Promise<{ message: string }> => {
     const { ok, message, retryable } = await replica().members(request)
     if (ok) return { message }
     throw new ConnectError(message, retryable ? Code.Unavailable : Code.FailedPrecondition)
   }
   return {
-    promoteMembers: ({ members }) => asked({ kind: 'promote', target: requireMembers(members) }),
-    demoteMembers: ({ members }) => asked({ kind: 'demote', target: requireMembers(members) }),
-    removeMember: ({ member }) => asked({ kind: 'remove', target: requireMembers([member])[0]! }),
-    transferLeadership: ({ member }) => asked({ kind: 'transfer', to: member }),
+    promoteMembers: ({ members }) => submit({ kind: 'promote', target: requireMembers(members) }),
+    demoteMembers: ({ members }) => submit({ kind: 'demote', target: requireMembers(members) }),
+    removeMember: ({ member }) => submit({ kind: 'remove', target: requireMembers([member])[0]! }),
+    transferLeadership: ({ member }) => submit({ kind: 'transfer', to: member }),
     async *events({ since, follow }, { signal }) {
       let seen = Number(since)
       do {

@@ -71,7 +71,7 @@ export function prepareDataDir(path: string): number {
     testWrite(path)
     return fixed
   } catch (error) {
-    throw folderError(path, at, error)
+    throw describeDataDirError(path, at, error)
   }
 }
 
@@ -126,7 +126,7 @@ const FORBIDDEN = /EACCES|EPERM|Permission denied|Operation not permitted/i
 /**
  * Converts an error that occurred at `at`, inside the data directory `path`, into a DataDirError with advice.
  */
-export function folderError(path: string, at: string, error: unknown): DataDirError {
+export function describeDataDirError(path: string, at: string, error: unknown): DataDirError {
   let text = ''
   for (let e = error; e instanceof Error; e = e.cause) text += `${e.message}\n`
   const subject = `data directory ${path}`

@@ -16,7 +16,7 @@ import {
   controlToken as tokenOf,
 } from '@skep/wire/crypto/network-key.ts'
 import { MAX_KEYS, pskOf } from '../../replica/transport/auth/psk.ts'
-import { folderError } from './data-dir.ts'
+import { describeDataDirError } from './data-dir.ts'
 
 /** The network key cannot be used. The message says what to do. */
 export class NetworkKeyError extends Error {
@@ -66,7 +66,7 @@ export async function openNetworkKey(
       })
       created = true
     } catch (cause) {
-      if ((cause as NodeJS.ErrnoException).code !== 'EEXIST') throw folderError(dataDir, path, cause)
+      if ((cause as NodeJS.ErrnoException).code !== 'EEXIST') throw describeDataDirError(dataDir, path, cause)
     }
   }
   return { ...(await readNetworkKeys(path, signal)), created }

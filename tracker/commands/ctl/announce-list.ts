@@ -110,20 +110,20 @@ export function recordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protoco
   const ports = (protocol: TrackerPort['protocol'], entryType: readonly number[]): TrackerPort[] =>
     [...new Set(entryType)].map((port) => ({ protocol, port }))
   return new Map(
-    [...Map.groupBy(named, ({ host }) => host)].map(([host, own]) => [
+    [...Map.groupBy(named, ({ host }) => host)].map(([host, local]) => [
       host,
       trackerRecord([
         ...(only === undefined || only === 'udp'
           ? ports(
               'UDP',
-              own.map(({ udp }) => udp),
+              local.map(({ udp }) => udp),
             )
           : []),
         ...(only === 'udp'
           ? []
           : ports(
               'TCP',
-              own.map(({ http }) => http),
+              local.map(({ http }) => http),
             )),
       ]),
     ]),

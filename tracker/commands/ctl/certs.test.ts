@@ -33,8 +33,8 @@ test('the CA is created once and reused, and private keys have mode 0600', async
   assert.deepEqual(certificates[1].names, ['localhost', '127.0.0.1', '::1'])
   const certificateAuthority = readFileSync(ca, 'utf8')
   const before = readFileSync(certificates[0].cert, 'utf8')
-  const again = await ctl('certs', '--out', folder, 'r0', 'r1,10.0.0.2')
-  assert.match(again.out, /Used the existing CA .*r0\.crt --tls-key .*r0\.key.*r1\.crt .*iPhone/s)
+  const second = await ctl('certs', '--out', folder, 'r0', 'r1,10.0.0.2')
+  assert.match(second.out, /Used the existing CA .*r0\.crt --tls-key .*r0\.key.*r1\.crt .*iPhone/s)
   assert.equal(readFileSync(ca, 'utf8'), certificateAuthority)
   assert.notEqual(readFileSync(certificates[0].cert, 'utf8'), before)
   const issued = new X509Certificate(readFileSync(join(folder, 'r1.crt')))
@@ -86,7 +86,7 @@ test('HTTPS works with the right CA or a pinned certificate, and explains each T
     assert.equal(code, 1)
     assert.match(err, expected)
   }
-  const own = ['--data-dir', folder, '--control-port', local]
-  assert.match((await ctl('status', ...own)).err, tokenRejected, 'loopback clients need no TLS')
-  await assert.rejects(ctl('status', ...own, '--ca', at('network.key')), /no PEM certificate found/)
+  const localFlags = ['--data-dir', folder, '--control-port', local]
+  assert.match((await ctl('status', ...localFlags)).err, tokenRejected, 'loopback clients need no TLS')
+  await assert.rejects(ctl('status', ...localFlags, '--ca', at('network.key')), /no PEM certificate found/)
 })

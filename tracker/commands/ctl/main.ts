@@ -4,7 +4,7 @@
 
 import { ALIASES, addFlagAliases, flagWarnings, withCurrentCommand } from '@skep/cli/options/aliases.ts'
 import { type Command, newCommand } from '@skep/cli/command.ts'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
@@ -58,7 +58,7 @@ const PROCESS: CtlIo = {
 
 export async function ctlCommand(args: string[], io: CtlIo = PROCESS): Promise<number> {
   let code = OK
-  const warn = (message: string): void => complain(message, io.err)
+  const warn = (message: string): void => printErrorLines(message, io.err)
   const program = newCommand('skep ctl', 'Inspect and administer a running replica through its control API.')
   program.usage('[options] <command>').enablePositionalOptions(false)
   for (const subcommand of SUBCOMMANDS) {

@@ -161,9 +161,9 @@ const eventLine = ({
   detail,
 }: EventsResponse): string => {
   const label = memberNumber === 0 ? '' : `, ID ${memberNumber}`
-  const who = memberId === 0n ? '' : `: ${memberName}${label}`
+  const memberText = memberId === 0n ? '' : `: ${memberName}${label}`
   const parseDurationMs = at.replace('T', ' ').replace('Z', '')
-  return `${parseDurationMs}  term ${String(term).padEnd(4)}  ${kind}${who}${detail === '' ? '' : ` (${detail})`}`
+  return `${parseDurationMs}  term ${String(term).padEnd(4)}  ${kind}${memberText}${detail === '' ? '' : ` (${detail})`}`
 }
 
 const CUTS: Readonly<Record<string, Cut>> = { out: Cut.OUT, in: Cut.IN, both: Cut.BOTH }
@@ -173,8 +173,8 @@ const CUTS: Readonly<Record<string, Cut>> = { out: Cut.OUT, in: Cut.IN, both: Cu
  */
 async function fault(context: CtlContext, member?: string): Promise<undefined> {
   const { client, json, options, print } = context
-  const own = options.pause === true || options.slowDisk !== undefined
-  if (own === (member !== undefined))
+  const isLocalFault = options.pause === true || options.slowDisk !== undefined
+  if (isLocalFault === (member !== undefined))
     throw new UsageError('fault needs either a member, or --pause or --slow-disk for this replica')
   if (member === undefined) return await injectLocalFault(context)
   const cut = options.cut === undefined ? Cut.UNSPECIFIED : CUTS[String(options.cut)]

@@ -95,10 +95,10 @@ function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
  * Rehashes the table with a random seed, because its original order would leak information about the
  * cluster's hash key.
  */
-function anonymizeBackup(pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+function anonymizeBackup(source: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
   const hashSeed = randomBytes(4).readInt32LE()
   return rewriteBackup(
-    pieces,
+    source,
     (bootstrap) => ({ ...(bootstrap as BootstrapRecord), hashSeed, level: 1 }),
     (chunks) => anonymizeSnapshot(chunks, hashSeed),
   )

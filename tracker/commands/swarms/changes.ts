@@ -2,7 +2,7 @@
 // reader.
 
 import { once } from 'node:events'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import type { WatchSwarmsResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { hex, peerJson, swarmJson } from './json.ts'
@@ -27,7 +27,7 @@ export function changesOf({ reset, swarms, gone, peers }: Omit<WatchSwarmsRespon
 
 export async function printChanges(events: AsyncIterable<SwarmWatchEvent>): Promise<number> {
   for await (const item of events) {
-    if (item.kind === 'disconnected') complain(`${item.reason}; retrying`)
+    if (item.kind === 'disconnected') printErrorLines(`${item.reason}; retrying`)
     else
       for (const change of changesOf(item.message))
         if (!process.stdout.write(`${JSON.stringify(change)}\n`)) await once(process.stdout, 'drain')

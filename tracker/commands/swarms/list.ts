@@ -30,11 +30,11 @@ export async function listSwarms(service: FailoverClient, options: Listing): Pro
   const order = sort === undefined ? ByOrder.ORDER_UNSPECIFIED : ByOrder[sort]
   const { head, row } = tableOf(process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY)
   let started = false
-  let shown = 0
+  let printedCount = 0
   let total = 0
   let pageToken = ''
   do {
-    const pageSize = Math.min(MAX_PAGE_SIZE, limit - shown)
+    const pageSize = Math.min(MAX_PAGE_SIZE, limit - printedCount)
     const page = await service.call((client) =>
       client.listSwarms({ filter, order, reverse, pageToken, pageSize }),
     )
@@ -42,18 +42,18 @@ export async function listSwarms(service: FailoverClient, options: Listing): Pro
     started = true
     for (const swarm of page.swarms)
       await print(
-        json ? `${shown++ === 0 ? '[' : ','}\n${JSON.stringify(swarmJson(swarm))}` : `${row(swarm)}\n`,
+        json ? `${printedCount++ === 0 ? '[' : ','}\n${JSON.stringify(swarmJson(swarm))}` : `${row(swarm)}\n`,
       )
-    if (!json) shown += page.swarms.length
+    if (!json) printedCount += page.swarms.length
     total = page.totalCount
     pageToken = page.nextPageToken
-  } while (pageToken !== '' && shown < limit)
-  await print(json ? `${shown === 0 ? '[' : '\n'}]\n` : `${countsOf(shown, total, filter)}\n`)
+  } while (pageToken !== '' && printedCount < limit)
+  await print(json ? `${printedCount === 0 ? '[' : '\n'}]\n` : `${countsOf(printedCount, total, filter)}\n`)
   return OK
 }
 
-const countsOf = (shown: number, total: number, filter: string): string =>
-  `${shown < total ? `${shown.toLocaleString('en')} of ` : ''}${counted(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
+const countsOf = (printedCount: number, total: number, filter: string): string =>
+  `${printedCount < total ? `${printedCount.toLocaleString('en')} of ` : ''}${counted(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
 
 /** Writes to standard output, respecting backpressure. */
 async function print(text: string): Promise<void> {

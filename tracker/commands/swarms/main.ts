@@ -3,7 +3,7 @@
 
 import { Code } from '@connectrpc/connect'
 import { type Command, newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { addConnectionFlags, authenticatedClient, connectionOptionsOf } from './connection-options.ts'
@@ -73,7 +73,7 @@ async function run(command: Command, call: Run): Promise<number> {
   } catch (error) {
     if (!(error instanceof CallError)) throw error
     const tokenRejected = error.code === Code.Unauthenticated && !error.message.startsWith('no token')
-    complain(tokenRejected ? `${error.message}. The token is from ${connection.source}` : error.message)
+    printErrorLines(tokenRejected ? `${error.message}. The token is from ${connection.source}` : error.message)
     return error.exitCode
   }
 }

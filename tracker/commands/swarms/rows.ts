@@ -40,17 +40,17 @@ export function tableOf(columns: number): {
   readonly head: string
   readonly row: (swarm: ListedSwarm) => string
 } {
-  const shown = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40)
+  const visibleColumns = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40)
   const line = (cells: readonly string[], name: string): string =>
-    truncateToColumns(`${cells.map((cell, i) => cell.padStart(shown[i]!.width)).join('')}  ${name}`, columns)
+    truncateToColumns(`${cells.map((cell, i) => cell.padStart(visibleColumns[i]!.width)).join('')}  ${name}`, columns)
   return {
     head: line(
-      shown.map(({ title }) => title),
+      visibleColumns.map(({ title }) => title),
       'name',
     ),
     row: (swarm) =>
       line(
-        shown.map(({ text }) => text(swarm)),
+        visibleColumns.map(({ text }) => text(swarm)),
         swarm.publication === undefined ? '-' : sanitizeForTerminal(swarm.publication.name),
       ),
   }

@@ -79,8 +79,8 @@ export class SignatureVerifier {
     }
     const nonceKey = `${number}.${nonce}`
     if (nonces.has(nonceKey)) return REPLAYED
-    const own = this.counts.get(number) ?? 0
-    if (nonces.size >= maxNonces || own >= maxNonces / KEY_SHARE_DIVISOR) return TOO_MANY_SIGNED
+    const usedByKey = this.counts.get(number) ?? 0
+    if (nonces.size >= maxNonces || usedByKey >= maxNonces / KEY_SHARE_DIVISOR) return TOO_MANY_SIGNED
     // A request with the furthest allowed future timestamp stays valid for twice the window.
     nonces.set(nonceKey, nowSeconds + 2 * SIGNED_WINDOW_SECONDS)
     this.count(number, 1)

@@ -54,8 +54,8 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     const { swarms } = await client.listSwarms({}, { headers: READ_TOKEN_HEADERS })
     assert.deepEqual([swarms[0]!.infoHash, swarms[0]!.seeders], [hash(3), 2])
     assert.match(await rpcErrorOf(client.listSwarms({})), /^Unauthenticated: listing swarms requires a token/)
-    const wrong = { headers: { authorization: 'Bearer x' } }
-    assert.match(await rpcErrorOf(client.listSwarms({}, wrong)), /^Unauthenticated: invalid token/)
+    const invalid = { headers: { authorization: 'Bearer x' } }
+    assert.match(await rpcErrorOf(client.listSwarms({}, invalid)), /^Unauthenticated: invalid token/)
     assert.match(await rpcErrorOf(client.watchSwarms({})[Symbol.asyncIterator]().next()), /^Unauthenticated/)
     const headers = READ_TOKEN_HEADERS
     const short = { infoHashes: [hash(1), hash(1).slice(1)] }
@@ -199,7 +199,7 @@ test('updates for a stalled client are coalesced, and it gets the latest state w
     await rename(round)
     const isNew = (size?: bigint): boolean => size === BigInt(round)
     while (
-      !(await reader.next()).value?.swarms.some((one: ListedSwarm) => isNew(one.publication?.sizeBytes))
+      !(await reader.next()).value?.swarms.some((item: ListedSwarm) => isNew(item.publication?.sizeBytes))
     );
   }
   over.abort()

@@ -22,7 +22,7 @@ export type ListingCommand =
   /** Requests a stream's next chunk after the previous one was consumed. */
   | { readonly kind: 'next'; readonly id: number }
   /** The client has disconnected. */
-  | { readonly kind: 'gone'; readonly id: number }
+  | { readonly kind: 'disconnected'; readonly id: number }
   /** Ends all streams as if their lifetime had expired. */
   | { readonly kind: 'finish' }
   | { readonly kind: 'stop' }

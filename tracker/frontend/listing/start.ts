@@ -58,15 +58,15 @@ class ListingThread implements Listing {
     this.running ??= this.spawn()
     const { worker } = this.running
     const id = ++this.count
-    const gone = (): void => {
-      worker.postMessage({ kind: 'gone', id } satisfies ListingCommand)
+    const onDisconnect = (): void => {
+      worker.postMessage({ kind: 'disconnected', id } satisfies ListingCommand)
       this.pending.get(id)?.(null)
     }
     const end = (): void => {
-      signal.removeEventListener('abort', gone)
+      signal.removeEventListener('abort', onDisconnect)
       this.pending.delete(id)
     }
-    signal.addEventListener('abort', gone)
+    signal.addEventListener('abort', onDisconnect)
     const client = asker === null ? '' : addressKeyOf(asker)
     const event = await this.send(worker, { kind: 'call', id, client, ...request })
     if (event?.kind !== 'response') {
@@ -106,7 +106,7 @@ class ListingThread implements Listing {
         yield chunk.bytes
       }
     } finally {
-      worker.postMessage({ kind: 'gone', id } satisfies ListingCommand)
+      worker.postMessage({ kind: 'disconnected', id } satisfies ListingCommand)
       end()
     }
   }
@@ -120,7 +120,7 @@ class ListingThread implements Listing {
       worker.on('error', this.onEnd)
       worker.on('exit', () => {
         this.running = null
-        for (const take of [...this.pending.values()]) take(null)
+        for (const callback of [...this.pending.values()]) callback(null)
         resolve()
       })
     })

@@ -15,7 +15,7 @@ import { Watchers } from './watchers.ts'
 
 type Stream = AsyncIterator<Uint8Array<ArrayBuffer>>
 /** State of a call in progress. */
-type Call = { readonly gone: AbortController; stream: Stream | null; trailer: Headers | null }
+type Call = { readonly abortController: AbortController; stream: Stream | null; trailer: Headers | null }
 
 const CLIENT = createContextKey('')
 const store = new Store((workerData as ListingData).store)
@@ -34,10 +34,10 @@ async function handleCall({
   client,
   ...request
 }: Extract<ListingCommand, { kind: 'call' }>): Promise<void> {
-  const call: Call = { gone: new AbortController(), stream: null, trailer: null }
+  const call: Call = { abortController: new AbortController(), stream: null, trailer: null }
   calls.set(id, call)
   const context = createContextValues().set(CLIENT, client)
-  const callRequest = { ...request, asker: null, signal: call.gone.signal }
+  const callRequest = { ...request, asker: null, signal: call.abortController.signal }
   const { status, header, body, trailer } = await service.answer(callRequest, context)
   const unaryBody = body instanceof Uint8Array ? body : null
   if (unaryBody !== null) calls.delete(id)
@@ -61,7 +61,7 @@ async function next(id: number): Promise<void> {
 function cancel(id: number): void {
   const call = calls.get(id)
   calls.delete(id)
-  call?.gone.abort()
+  call?.abortController.abort()
   void call?.stream?.return?.()
 }
 
@@ -74,7 +74,7 @@ function post(event: ListingEvent): void {
 parentPort!.on('message', (command: ListingCommand) => {
   if (command.kind === 'call') void handleCall(command)
   else if (command.kind === 'next') void next(command.id)
-  else if (command.kind === 'gone') cancel(command.id)
+  else if (command.kind === 'disconnected') cancel(command.id)
   else if (command.kind === 'finish') watchers.finish()
   else {
     for (const id of calls.keys()) cancel(id)

@@ -56,8 +56,8 @@ export class Watchers {
    */
   async *watch(request: WatchSwarmsRequest, client: string, signal: AbortSignal): AsyncGenerator<Message> {
     const { clients } = this
-    const own = clients.get(client) ?? 0
-    if (this.count >= MAX_STREAMS || own >= MAX_STREAMS_PER_ADDRESS)
+    const clientStreams = clients.get(client) ?? 0
+    if (this.count >= MAX_STREAMS || clientStreams >= MAX_STREAMS_PER_ADDRESS)
       throw new ConnectError(
         `too many watch streams: the limit is ${MAX_STREAMS} in total and ${MAX_STREAMS_PER_ADDRESS} per address`,
         Code.ResourceExhausted,
@@ -65,7 +65,7 @@ export class Watchers {
     const all = request.infoHashes.length === 0
     this.count++
     this.watchAll += all ? 1 : 0
-    clients.set(client, own + 1)
+    clients.set(client, clientStreams + 1)
     try {
       const either = AbortSignal.any([signal, this.shutdown.signal])
       yield* this.stream(this.begin(request), request.periodMs || PERIOD_MS, either)

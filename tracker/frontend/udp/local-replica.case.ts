@@ -87,16 +87,16 @@ export class LocalReplica {
       const refreshCount = refreshes.drain(this.refreshBuffer, 0, this.refreshBuffer.length)
       if (ready + refreshCount === 0) return
       busy = true
-      let taken = ready
+      let batch = ready
       if (this.outcome === APPLIED)
         this.commit((writer) => {
-          if (ready > 0) taken = writer.addChanges(producer, changes, first, ready)
+          if (ready > 0) batch = writer.addChanges(producer, changes, first, ready)
           if (refreshCount > 0) writer.addRefreshes(producer, this.refreshBuffer, refreshCount)
         })
-      changes.take(taken)
-      this.changes += taken
-      if (taken === 0) return
-      outcomes.push(first, taken, this.outcome)
+      changes.take(batch)
+      this.changes += batch
+      if (batch === 0) return
+      outcomes.push(first, batch, this.outcome)
       outcomes.publish()
       if (!outcomes.clearSleepFlag()) return
       if (socketState.eventFd >= 0) writeSync(socketState.eventFd, ONE)

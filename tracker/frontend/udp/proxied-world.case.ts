@@ -33,14 +33,14 @@ function socketInMemory() {
   const socket: UdpSocket = {
     ...{ family: 4, port: 5557, receiveBufferBytes: 0, inbox, outbox, sendErrors: 0 },
     receive() {
-      const taken = arriving.splice(0, BATCH)
-      for (const [i, { from, port, bytes }] of taken.entries()) {
+      const batch = arriving.splice(0, BATCH)
+      for (const [i, { from, port, bytes }] of batch.entries()) {
         inbox.bytes.set(bytes, i * inbox.strideWords * 4)
         inbox.lengths[i * 16 + 14] = bytes.length
         inbox.from[i * ADDRESS_WORDS] = AF_INET
         raw(inbox.from).set([port >> 8, port & 255, ...from], i * ADDRESS_WORDS * 4 + 2)
       }
-      return taken.length
+      return batch.length
     },
     send() {
       const n = outbox.count

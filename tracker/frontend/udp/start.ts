@@ -120,8 +120,8 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     throw error
   })
   const stopBuffer = new SharedArrayBuffer(4)
-  const own = { port, native, limits: { ...UDP_LIMITS, ...options.limits }, stop: stopBuffer }
-  const running = producers.map((_, i) => start(configOf(options, i, own)))
+  const shared = { port, native, limits: { ...UDP_LIMITS, ...options.limits }, stop: stopBuffer }
+  const running = producers.map((_, i) => start(configOf(options, i, shared)))
   let stopping = false
   let lossTimer: NodeJS.Timeout | undefined
   const stop = async () => {

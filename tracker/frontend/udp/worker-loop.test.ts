@@ -34,14 +34,14 @@ function socketInMemory() {
   const socket: UdpSocket = {
     ...{ family: 4, port: 6969, receiveBufferBytes: 0, inbox, outbox, sendErrors: 0 },
     receive() {
-      const taken = arriving.splice(0, BATCH)
-      for (const [i, bytes] of taken.entries()) {
+      const batch = arriving.splice(0, BATCH)
+      for (const [i, bytes] of batch.entries()) {
         inbox.bytes.set(bytes, i * inbox.strideWords * 4)
         inbox.lengths[i * 16 + 14] = bytes.length
         inbox.from[i * 8] = AF_INET
         inbox.from[i * 8 + 1] = 0x05060708
       }
-      return taken.length
+      return batch.length
     },
     send() {
       const n = outbox.count

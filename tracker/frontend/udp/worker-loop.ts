@@ -151,7 +151,7 @@ export class WorkerLoop {
     if (control.canSendCommitted(now)) busy = this.processOutcomes()
     else if (this.options.outcomes.available()) this.sleepMs = NO_LEASE_SLEEP_MS
     let waiting = 0
-    let again = pending.retryCount
+    let retry = pending.retryCount
     for (let p = 0; p < this.socketStates.length; p++) {
       const socketState = this.socketStates[p]!
       if (socketState.waiting.count > 0) {
@@ -163,10 +163,10 @@ export class WorkerLoop {
       if (state !== STOPPING && this.receive(socketState, serving)) busy = true
       if (socketState.socket.outbox.count > 0) this.send(socketState, socketState.socket.inbox)
       waiting += socketState.waiting.count
-      again += socketState.putOff.count
+      retry += socketState.putOff.count
     }
     if (waiting > 0) this.sleepMs = NO_LEASE_SLEEP_MS
-    if (again > 0) this.sleepMs = RETRY_SLEEP_MS
+    if (retry > 0) this.sleepMs = RETRY_SLEEP_MS
     counts[WAITING_NOW] = waiting
     counts[PENDING_NOW] = pending.count
     this.publish()
@@ -185,10 +185,10 @@ export class WorkerLoop {
   private processOutcomes(): boolean {
     const { outcomes, packets, pending } = this.options
     let busy = false
-    const again = pending.retryCount
+    const retry = pending.retryCount
     pending.retryCount = 0
     // `retrySlots` is refilled from the front during this loop, but never ahead of the read position.
-    for (let j = 0; j < again; j++) busy = this.processOutcome(pending.retrySlots[j]!, APPLIED) || busy
+    for (let j = 0; j < retry; j++) busy = this.processOutcome(pending.retrySlots[j]!, APPLIED) || busy
     this.writerBlocked = pending.retryCount > 0
     while (outcomes.next()) {
       busy = true

@@ -90,12 +90,12 @@ class Replica {
 
 async function cluster(t: TestContext): Promise<readonly [Replica, Replica, Map<number, Replica>]> {
   const all = new Map<number, Replica>()
-  const [one, other] = [new Replica(1, all), new Replica(2, all)]
-  all.set(1, one).set(2, other)
-  for (const replica of [one, other]) await replica.open(t)
-  one.sockets.calls.setReachable([2])
+  const [item, other] = [new Replica(1, all), new Replica(2, all)]
+  all.set(1, item).set(2, other)
+  for (const replica of [item, other]) await replica.open(t)
+  item.sockets.calls.setReachable([2])
   other.sockets.calls.setReachable([1])
-  return [one, other, all]
+  return [item, other, all]
 }
 
 const nextMessage = async (socket: WebSocket): Promise<string> => String((await once(socket, 'message'))[0])
@@ -105,13 +105,13 @@ const ended = async (socket: WebSocket): Promise<unknown[]> => {
 }
 
 test('the web UI reaches an agent on the same or another replica, by key or by pairing code', async (t) => {
-  const [one, other] = await cluster(t)
+  const [item, other] = await cluster(t)
   const secret = newSecret()
-  const agent = await one.agent(secret)
+  const agent = await item.agent(secret)
   agent.send(encodeFrame(FRAME.nameplate, 0, Buffer.from('K3')))
   const byKey = Uint8Array.of(TARGET.key, ...publicKeyOf(secret))
   for (const [replica, identifier, kind] of [
-    [one, byKey, TARGET.key],
+    [item, byKey, TARGET.key],
     [other, byKey, TARGET.key],
     [other, Uint8Array.of(TARGET.nameplate, ...Buffer.from('K3')), TARGET.nameplate],
   ] as const) {
@@ -122,14 +122,14 @@ test('the web UI reaches an agent on the same or another replica, by key or by p
     webUi.send(Buffer.from('end'))
     assert.deepEqual(await ended(webUi), [RELAY_CLOSE.code, 'expired'])
   }
-  assert.equal(one.sockets.agentCount, 1)
+  assert.equal(item.sockets.agentCount, 1)
 })
 
 test("sanitizes an agent's close code and truncates its reason for the web UI", async (t) => {
-  const [one, other] = await cluster(t)
+  const [item, other] = await cluster(t)
   const secret = newSecret()
-  await one.agent(secret)
-  for (const replica of [one, other]) {
+  await item.agent(secret)
+  for (const replica of [item, other]) {
     const webUi = await replica.acceptWebUi(Uint8Array.of(TARGET.key, ...publicKeyOf(secret)))
     await nextMessage(webUi)
     webUi.send(Buffer.from('long-reason'))
@@ -138,26 +138,26 @@ test("sanitizes an agent's close code and truncates its reason for the web UI", 
 })
 
 test('disconnects an agent whose passkey or key is revoked', async (t) => {
-  const [one] = await cluster(t)
-  const agent = await one.agent(newSecret())
-  one.isCredentialValid = false
-  one.nowMs = 60_000
-  one.sockets.sweep(one.nowMs)
+  const [item] = await cluster(t)
+  const agent = await item.agent(newSecret())
+  item.isCredentialValid = false
+  item.nowMs = 60_000
+  item.sockets.sweep(item.nowMs)
   assert.equal((await ended(agent))[0], CLOSE.unauthorized)
 })
 
 test('reports an unconnected agent, and ends calls when the agent or its replica disconnects', async (t) => {
-  const [one, other] = await cluster(t)
+  const [item, other] = await cluster(t)
   const secret = newSecret()
   const identifier = Uint8Array.of(TARGET.key, ...publicKeyOf(secret))
   assert.equal((await ended(await other.acceptWebUi(identifier)))[0], RELAY_CLOSE.agentNotFound)
-  const agent = await one.agent(secret)
+  const agent = await item.agent(secret)
   const webUi = await other.acceptWebUi(identifier)
   await nextMessage(webUi)
   agent.terminate()
   assert.equal((await ended(webUi))[0], 1012)
   // Now the agent's replica becomes unreachable.
-  await one.agent(secret)
+  await item.agent(secret)
   const next = await other.acceptWebUi(identifier)
   await nextMessage(next)
   other.sockets.calls.setReachable([])
@@ -165,25 +165,25 @@ test('reports an unconnected agent, and ends calls when the agent or its replica
 })
 
 test('rejects an agent that cannot prove its key or is not authorized', async (t) => {
-  const [one] = await cluster(t)
-  const impostor = await one.agent(newSecret(), publicKeyOf(newSecret()))
+  const [item] = await cluster(t)
+  const impostor = await item.agent(newSecret(), publicKeyOf(newSecret()))
   assert.equal(impostor.readyState === impostor.OPEN, false)
-  assert.equal(one.sockets.agentCount, 0)
-  one.rejectionReason = 'no passkey'
-  const refused = one.dial(AGENT_PROTOCOL)
+  assert.equal(item.sockets.agentCount, 0)
+  item.rejectionReason = 'no passkey'
+  const refused = item.dial(AGENT_PROTOCOL)
   assert.deepEqual(await ended(refused), [CLOSE.unauthorized, 'no passkey'])
-  assert.equal(one.counts.agentsRefused, 1)
+  assert.equal(item.counts.agentsRefused, 1)
 })
 
 test('closes web UI connections that are cross-origin, malformed or idle', async (t) => {
-  const [one] = await cluster(t)
+  const [item] = await cluster(t)
   const identifier = Uint8Array.of(TARGET.key, ...publicKeyOf(newSecret()))
-  assert.equal((await ended(await one.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0], CLOSE.unauthorized)
-  assert.equal((await ended(await one.acceptWebUi(Uint8Array.of(9))))[0], CLOSE.malformed)
-  const silent = one.dial(WEB_UI_PROTOCOL)
+  assert.equal((await ended(await item.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0], CLOSE.unauthorized)
+  assert.equal((await ended(await item.acceptWebUi(Uint8Array.of(9))))[0], CLOSE.malformed)
+  const silent = item.dial(WEB_UI_PROTOCOL)
   await once(silent, 'open')
-  one.nowMs = 11_000
-  one.sockets.sweep(one.nowMs)
+  item.nowMs = 11_000
+  item.sockets.sweep(item.nowMs)
   await once(silent, 'close')
-  assert.equal(one.counts.closedSilent, 1)
+  assert.equal(item.counts.closedSilent, 1)
 })

@@ -157,9 +157,9 @@ class FrontEnd implements WebFrontEnd {
   }
 
   private readonly drain = (): boolean => {
-    const again = this.tracker.drain()
+    const needsRetry = this.tracker.drain()
     this.schedulePublish()
-    return again
+    return needsRetry
   }
 
   counters(): Record<string, number> {

@@ -343,7 +343,7 @@ test('accounts traffic to a passkey, frees its slot when the socket closes, and 
     created.credential.parsePasskeyText(text, 0, text.length)
     return created
   }
-  const outcomesOf = (message: Message[]): unknown => message.map((one) => one['failure reason'] ?? one.action)
+  const outcomesOf = (message: Message[]): unknown => message.map((item) => item['failure reason'] ?? item.action)
   const [ann, bob] = [client(), client()]
   assert.deepEqual(outcomesOf(w.announce(ann, 'ann', { event: 'started' })), ['announce'])
   assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'started' })), ['too many peers with this passkey'])

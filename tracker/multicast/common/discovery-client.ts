@@ -50,9 +50,9 @@ export async function queryLinks(
   const opened = await Promise.allSettled(
     targets.map(({ link, group }) => openQuerySocket(link, group, onResponse)),
   )
-  const sockets = opened.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
+  const sockets = opened.flatMap((item) => (item.status === 'fulfilled' ? [item.value] : []))
   try {
-    const failure = opened.find((one) => one.status === 'rejected')
+    const failure = opened.find((item) => item.status === 'rejected')
     if (sockets.length === 0) throw failure?.reason ?? new Error('no interface has an address')
     const until = performance.now() + timeoutMs
     for (let left = timeoutMs; left > 0 && !stop.aborted; left = until - performance.now()) {

@@ -88,7 +88,7 @@ export const groupsOn = (
   { group, group6 }: { readonly group: Endpoint | null; readonly group6: Endpoint | null },
 ): readonly Endpoint[] => {
   const hasFamily = (v6: boolean): boolean => addresses.some(({ address }) => address.includes(':') === v6)
-  return [hasFamily(false) ? group : null, hasFamily(true) ? group6 : null].filter((one) => one !== null)
+  return [hasFamily(false) ? group : null, hasFamily(true) ? group6 : null].filter((item) => item !== null)
 }
 
 /**

@@ -28,7 +28,7 @@ export function openLocalSocket(
   counts: Counts,
   onDatagram: DatagramHandler,
 ): Socket {
-  const onLink = new Networks([...link.addresses.map((one) => `${one.address}/${one.prefix}`), 'fe80::/10'])
+  const onLink = new Networks([...link.addresses.map((item) => `${item.address}/${item.prefix}`), 'fe80::/10'])
   const socket = createSocket(group.host.includes(':') ? 'udp6' : 'udp4')
   let sinceMs = 0
   let read = 0

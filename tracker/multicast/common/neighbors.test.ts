@@ -11,7 +11,7 @@ let sessions = 0
 const createSidecar = (name: string) => {
   const core = new NeighborTable(() => (++sessions).toString(16).padStart(16, '0'))
   const message = (nowMs: number): NeighborMessage => ({ neighbor: neighbor(name), ...core.nextSessionFields(nowMs) })
-  const known = (nowMs: number): string[] => core.current(nowMs).map((one) => one.name)
+  const known = (nowMs: number): string[] => core.current(nowMs).map((item) => item.name)
   return { core, announcement: message, known }
 }
 

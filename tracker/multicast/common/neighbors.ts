@@ -35,7 +35,7 @@ export class NeighborTable {
   private readonly sessions = new Map<string, Session>()
   private readonly neighbors = new Map<
     string,
-    { readonly neighbour: Neighbor; readonly lastSeenMs: number }
+    { readonly neighbor: Neighbor; readonly lastSeenMs: number }
   >()
   private session = ''
   private previousSession = ''
@@ -74,7 +74,7 @@ export class NeighborTable {
     )
       return 'unproven'
     const known = this.neighbors.has(neighbor.name)
-    this.neighbors.set(neighbor.name, { neighbour: neighbor, lastSeenMs: nowMs })
+    this.neighbors.set(neighbor.name, { neighbor, lastSeenMs: nowMs })
     return known ? 'known' : 'new'
   }
 
@@ -87,7 +87,7 @@ export class NeighborTable {
     for (const [name, { lastSeenMs }] of this.neighbors)
       if (nowMs - lastSeenMs >= NEIGHBOR_TIMEOUT_MS) this.neighbors.delete(name)
     return [...this.neighbors.values()]
-      .map(({ neighbour }) => neighbour)
+      .map(({ neighbor }) => neighbor)
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 

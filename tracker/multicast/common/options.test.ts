@@ -6,8 +6,8 @@ import { mergeLayers } from '@skep/cli/options/layers.ts'
 import { type MulticastConfig, TABLE } from './options.ts'
 
 function portsOf(flags: Partial<Record<keyof MulticastConfig, string>>): number[] {
-  const given = new Map(Object.entries(flags)) as ReadonlyMap<keyof MulticastConfig, string>
-  const layered = mergeLayers(TABLE, { flags: given, environment: {}, file: null })
+  const provided = new Map(Object.entries(flags)) as ReadonlyMap<keyof MulticastConfig, string>
+  const layered = mergeLayers(TABLE, { flags: provided, environment: {}, file: null })
   assert.ok(layered.ok, String('errors' in layered && layered.errors))
   const { replica, control, healthPort } = layered.config
   return [replica.port, control.port, healthPort]

@@ -104,8 +104,8 @@ export class Presence {
 export const addressesOn = ({ hosts }: ReplicaState, link: Link): string[] =>
   link.addresses
     .map(({ address }) => address)
-    .filter((one) => !one.startsWith('fe80:'))
-    .filter((one) => hosts.includes(one) || hosts.includes(one.includes(':') ? '::' : '0.0.0.0'))
+    .filter((item) => !item.startsWith('fe80:'))
+    .filter((item) => hosts.includes(item) || hosts.includes(item.includes(':') ? '::' : '0.0.0.0'))
 
 /**
  * Returns one announce URL per tier, UDP first, so that clients fail over in order. Uses the client's IP

@@ -24,7 +24,7 @@ const TYPES = [`${SKEP}.local`, `${TRACKER}.local`]
 export async function browseLinks(
   links: readonly Link[],
   timeoutMs: number,
-  enough = new AbortController().signal,
+  stopSignal = new AbortController().signal,
 ): Promise<DiscoveredCluster[]> {
   const id = randomInt(1, 0x10000)
   const resolver = new ServiceResolver(TYPES)
@@ -40,23 +40,23 @@ export async function browseLinks(
   const opened = await Promise.allSettled(
     targets.map(({ link, group }) => openQuerySocket(link, group, onResponse)),
   )
-  const sockets = opened.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
+  const sockets = opened.flatMap((item) => (item.status === 'fulfilled' ? [item.value] : []))
   const query = (questions: readonly Question[]): void => {
     const rest = { response: false, truncated: false, answers: [], authorities: [], additionals: [] }
     const bytes = encodeDns({ id, questions, ...rest })
     for (const { socket, group } of sockets) socket.send(bytes, group.port, group.host, () => {})
   }
   try {
-    const failure = opened.find((one) => one.status === 'rejected')
+    const failure = opened.find((item) => item.status === 'rejected')
     if (sockets.length === 0) throw failure?.reason ?? new Error('no interface has an address')
     const until = performance.now() + timeoutMs
     const services = TYPES.map((name): Question => ({ name, type: 'PTR', unicast: false }))
     query(services)
-    for (let round = 0; round < MAX_ROUNDS && !enough.aborted && performance.now() < until; round++) {
+    for (let round = 0; round < MAX_ROUNDS && !stopSignal.aborted && performance.now() < until; round++) {
       const complete = resolver.services().length > 0 && resolver.missingQuestions().length === 0
       const longest = Math.min(complete ? QUIET_MS : RETRANSMIT_MS, until - performance.now())
       newRecord = new AbortController()
-      const signal = AbortSignal.any([newRecord.signal, enough])
+      const signal = AbortSignal.any([newRecord.signal, stopSignal])
       const quiet = await wait(longest, true, { signal }).catch(() => false)
       if (quiet && complete) break
       const missing = resolver.missingQuestions()

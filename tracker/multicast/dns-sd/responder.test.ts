@@ -24,8 +24,8 @@ const dataOf = (record: DnsRecord): string => {
   return record.type === 'OTHER' ? '' : record.address
 }
 const recordLine = (record: DnsRecord): string => {
-  const kept = record.ttlSeconds === 0 ? 'goodbye' : `${record.ttlSeconds}s`
-  return `${record.name} ${record.type} ${dataOf(record)} (${kept}${record.flush ? ', cache-flush' : ''})`
+  const ttl = record.ttlSeconds === 0 ? 'goodbye' : `${record.ttlSeconds}s`
+  return `${record.name} ${record.type} ${dataOf(record)} (${ttl}${record.flush ? ', cache-flush' : ''})`
 }
 
 /** Formats an outgoing message, after checking that its wire encoding can be decoded. */
@@ -53,7 +53,7 @@ function read(text: string): DnsMessage {
   const answers: DnsRecord[] = []
   const authorities: DnsRecord[] = []
   let response = false
-  for (const line of text.split('\n').filter((one) => one !== '')) {
+  for (const line of text.split('\n').filter((item) => item !== '')) {
     const probe = line.startsWith('authority ')
     const [name, type, ...data] = line.replace('authority ', '').replace('known ', '').split(' ')
     const query = /^(\w+)\?(!?)$/.exec(type!)
@@ -103,7 +103,7 @@ test('probes, announces, defends and releases names, and responds to queries', a
           : words[0] === undefined
             ? []
             : responder.advertise(replica(words[0], Number(options.get('port') ?? 8168)), now)
-    return [...output.map((one) => `${now} ms ${show(one).join('\n')}`), ...run(now + more)].join('\n')
+    return [...output.map((item) => `${now} ms ${show(item).join('\n')}`), ...run(now + more)].join('\n')
   })
 })
 

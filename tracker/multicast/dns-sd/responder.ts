@@ -114,13 +114,13 @@ export class Responder {
     const names = this.names()
     this.advertisement = advertisement
     this.rebuildRecords()
-    const gone = before.filter(
+    const removed = before.filter(
       (old) => !isServiceEnumeration(old) && !this.records.some((now) => this.replaces(now, old)),
     )
     if (advertisement === null) this.stepMs = Number.POSITIVE_INFINITY
     else if (this.isAdvertised && this.names() === names) this.begin(false, nowMs)
     else this.begin(true, nowMs + this.random() * PROBE_MS)
-    return gone.length === 0 ? [] : [toMulticast(response(gone.map((old) => ({ ...old, ttlSeconds: 0 }))))]
+    return removed.length === 0 ? [] : [toMulticast(response(removed.map((old) => ({ ...old, ttlSeconds: 0 }))))]
   }
 
   /** Returns the messages that are due. */
@@ -209,7 +209,7 @@ export class Responder {
       const ours = this.records.filter(
         ({ flush, type, name }) => flush && type === record.type && sameName(name, record.name),
       )
-      return ours.length > 0 && !ours.some((one) => sameRecord(one, record))
+      return ours.length > 0 && !ours.some((item) => sameRecord(item, record))
     }
     if (!outputs.some(conflictsWithOurs)) return
     if (nowMs - this.conflictsSinceMs > CONFLICTS_MS) {
@@ -244,7 +244,7 @@ export class Responder {
   private onQuery({ message, address, port }: MdnsInput, nowMs: number): MdnsOutput[] {
     const { questions, answers, truncated, authorities } = message
     const known = this.records.filter((record) =>
-      answers.some((one) => sameRecord(one, record) && one.ttlSeconds * 2 >= record.ttlSeconds),
+      answers.some((item) => sameRecord(item, record) && item.ttlSeconds * 2 >= record.ttlSeconds),
     )
     const isKnownAnswer = (record: DnsRecord): boolean => known.includes(record)
     // A query without questions continues that querier's known-answer list (section 7.2).
@@ -290,15 +290,15 @@ export class Responder {
   /** Returns the additional records that the querier will need next. */
   private additionalsFor(answers: readonly DnsRecord[]): DnsRecord[] {
     const found = new Set<DnsRecord>()
-    const follow = (record: DnsRecord): void => {
+    const addTargets = (record: DnsRecord): void => {
       if (record.type !== 'PTR' && record.type !== 'SRV') return
       for (const next of this.records)
         if (next.flush && sameName(next.name, record.target) && !found.has(next)) {
           found.add(next)
-          follow(next)
+          addTargets(next)
         }
     }
-    answers.forEach(follow)
+    answers.forEach(addTargets)
     return [...found].filter((record) => !answers.includes(record))
   }
 

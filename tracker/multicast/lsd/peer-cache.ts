@@ -58,11 +58,11 @@ export class LsdPeerCache {
     for (const [key, lastSeenMs] of this.lastSeenByPeer) {
       if (nowMs - lastSeenMs < SILENCE_TIMEOUT_MS) break
       const [infoHash, port, address] = key.split(' ') as [string, string, string]
-      const who = `${port} ${address}`
-      const known = peers.get(who)
+      const peerKey = `${port} ${address}`
+      const known = peers.get(peerKey)
       if (known === undefined && peers.size === limit) break
       this.lastSeenByPeer.delete(key)
-      if (known === undefined) peers.set(who, { address, port: Number(port), infoHashes: [infoHash] })
+      if (known === undefined) peers.set(peerKey, { address, port: Number(port), infoHashes: [infoHash] })
       else known.infoHashes.push(infoHash)
     }
     return [...peers.values()]

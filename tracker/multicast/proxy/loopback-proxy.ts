@@ -102,7 +102,7 @@ export class LoopbackProxy {
     }
     let upstreamId = this.randomTransactionId()
     while (this.pending.has(upstreamId)) upstreamId = this.randomTransactionId()
-    const one: PendingRequest = {
+    const pendingRequest: PendingRequest = {
       client,
       transaction,
       bytes: request.slice(),
@@ -110,10 +110,10 @@ export class LoopbackProxy {
       sentMs: null,
       tries: 0,
     }
-    this.pending.set(upstreamId, one)
+    this.pending.set(upstreamId, pendingRequest)
     this.byClient.set(key, upstreamId)
     this.silentSinceMs ??= nowMs
-    return this.forward(upstreamId, one, nowMs)
+    return this.forward(upstreamId, pendingRequest, nowMs)
   }
 
   /** Handles a datagram from the cluster. */

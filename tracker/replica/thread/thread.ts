@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { parentPort, workerData } from 'node:worker_threads'
 import { NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
 import { loadCore, RaftPanic } from '@skep/raft'
-import { type DataDirError, folderError } from '../../admin/keys/data-dir.ts'
+import { type DataDirError, describeDataDirError } from '../../admin/keys/data-dir.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocate, type Limits, limitsFor } from '../../swarm/table/layout.ts'
@@ -159,7 +159,7 @@ const capacityError = (required: Limits): string | null => {
 }
 
 const dataDirError = (error: unknown): DataDirError =>
-  folderError(options.dataDir, join(options.dataDir, 'replica'), error)
+  describeDataDirError(options.dataDir, join(options.dataDir, 'replica'), error)
 
 const kindOf = (error: unknown): FailureKind => {
   if (error instanceof LogDamaged) return 'damaged'

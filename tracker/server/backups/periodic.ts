@@ -53,7 +53,7 @@ export function startPeriodicBackups(
   const stopped = Promise.withResolvers<void>()
   let running = true
   let last: BackupInfo | null = null
-  let fault = ''
+  let lastError = ''
   let failures = 0
 
   /** Passes chunks through and throws once stopped, so that shutdown does not wait for a large file. */
@@ -72,8 +72,8 @@ export function startPeriodicBackups(
     const oldest = Number.isFinite(backupMaxAgeMs) ? backupFileName(name, last.atMs - backupMaxAgeMs) : ''
     for (const old of expiredBackups(await readdir(backupDir), name, file, backupKeep, oldest))
       await rm(join(backupDir, old), { force: true })
-    if (fault !== '') log.info(`backups to ${backupDir} are succeeding again`)
-    fault = ''
+    if (lastError !== '') log.info(`backups to ${backupDir} are succeeding again`)
+    lastError = ''
     return backupIntervalMs
   }
   const run = async (): Promise<void> => {
@@ -84,8 +84,8 @@ export function startPeriodicBackups(
       if (!running) return
       waitMs = await backUp().catch((error: unknown) => {
         const message = `backup to ${backupDir} failed: ${describeDirError(error)}`
-        if (message !== fault) log.warn(message)
-        fault = message
+        if (message !== lastError) log.warn(message)
+        lastError = message
         failures++
         return Math.min(backupIntervalMs, RETRY_AFTER_FAILURE_MS)
       })
@@ -99,9 +99,9 @@ export function startPeriodicBackups(
       failures,
     }),
     error: () =>
-      fault === '' || last === null
-        ? fault
-        : `${fault}; the latest backup is ${showMilliseconds(roundMinutes(Date.now() - last.atMs))} old`,
+      lastError === '' || last === null
+        ? lastError
+        : `${lastError}; the latest backup is ${showMilliseconds(roundMinutes(Date.now() - last.atMs))} old`,
     stop: () => {
       running = false
       stopped.resolve()

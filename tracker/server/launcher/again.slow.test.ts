@@ -10,11 +10,11 @@ import { test } from 'node:test'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { controlToken } from '../../admin/keys/network-key.ts'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
-import { announce, answering, folder, LOCAL, skep } from './process.case.ts'
+import { announce, startServing, tempDir, LOCAL, skep } from './process.case.ts'
 
 test('a replica in standby can be reconfigured and restarts with its swarms', async (t) => {
-  const dataDir = folder(t)
-  const tracker = await answering(t, dataDir)
+  const dataDir = tempDir(t)
+  const tracker = await startServing(t, dataDir)
   assert.match((await tracker.get(announce(7001))).text, /complete/)
   const { ctl } = tracker
   const key = readFileSync(join(dataDir, 'network.key'), 'utf8').trim()
@@ -23,7 +23,7 @@ test('a replica in standby can be reconfigured and restarts with its swarms', as
   await assert.rejects(change('7000'), /only while the replica is stopped/)
 
   assert.equal((await ctl('stop', '--standby')).code, 0)
-  await tracker.line(/^in standby/)
+  await tracker.waitForLog(/^in standby/)
   assert.equal((await client.status({})).state, State.STOPPED)
   assert.equal((await tracker.get('/livez')).status, 200)
   const ready = await tracker.get('/readyz')
@@ -45,7 +45,7 @@ test('a replica in standby can be reconfigured and restarts with its swarms', as
     options.filter(({ name }) => name === 'udp-port').map(({ value, origin }) => [value, origin]),
     [[port, 'page']],
   )
-  await tracker.said(new RegExp(`ChangeConfiguration .*udp-port.*${port}.*done`))
+  await tracker.waitForOutput(new RegExp(`ChangeConfiguration .*udp-port.*${port}.*done`))
   const failed = await ctl('start')
   assert.equal(failed.code, 1)
   assert.match(failed.text, new RegExp(`the last start failed: .*${port}`))

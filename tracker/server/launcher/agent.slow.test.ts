@@ -7,15 +7,15 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
-import { folder, get, LOCAL, skep } from './process.case.ts'
+import { tempDir, get, LOCAL, skep } from './process.case.ts'
 
 test('skep start runs an agent; it reports a taken port, and restarts the agent with backoff', async (t) => {
-  const dataDir = folder(t)
+  const dataDir = tempDir(t)
   // If another process already holds the port, that works as well.
   const taken = createServer().listen(5550, '127.0.0.1')
   await once(taken, 'listening').catch(() => {})
   t.after(() => taken.close())
-  const { child, said, line, ended, text } = skep(
+  const { child, waitForOutput, waitForLog, ended, text } = skep(
     t,
     [
       ...['start', ...LOCAL, `--data-dir=${dataDir}`],
@@ -23,9 +23,9 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
     ],
     { env: bareEnvironment({ SKEP_AGENT: 'on' }) },
   )
-  await said(/\(agent\) is running/)
+  await waitForOutput(/\(agent\) is running/)
   assert.match(text(), /port 5550 is already in use; using a free port instead/)
-  const { control } = await line(/^ready$/)
+  const { control } = await waitForLog(/^ready$/)
   const port = Number(String(control).split(':')[1])
   assert.notEqual(port, 5550)
   assert.equal((await get(port, '/readyz')).status, 200)
@@ -34,39 +34,39 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
   assert.deepEqual([(await listed.ended).code, listed.text()], [0, '[]\n'])
 
   const http = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
-  const agent = await line(/^ready$/)
+  const agent = await waitForLog(/^ready$/)
   process.kill(Number(agent.pid), 'SIGKILL')
-  await said(/the agent crashed \(SIGKILL\); restarting it in 1 s/)
+  await waitForOutput(/the agent crashed \(SIGKILL\); restarting it in 1 s/)
   assert.equal((await get(http, '/readyz')).status, 200)
 
-  await said(/\(agent\) is running[\s\S]*\(agent\) is running/)
+  await waitForOutput(/\(agent\) is running[\s\S]*\(agent\) is running/)
   const pids = [...text().matchAll(/"pid":(\d+)/g)].map(([, pid]) => Number(pid))
   process.kill(pids.at(-1)!, 'SIGKILL')
-  await said(/the agent crashed \(SIGKILL\); restarting it in 2 s/)
+  await waitForOutput(/the agent crashed \(SIGKILL\); restarting it in 2 s/)
   // Stopping does not wait for the pending restart.
   child.kill('SIGTERM')
   assert.equal((await ended).code, 0)
 })
 
-for (const late of [false, true])
-  test(`the bundled agent is accepted when passkeys are required${late ? ' later' : ''}`, async (t) => {
-    const dataDir = folder(t)
+for (const enabledLater of [false, true])
+  test(`the bundled agent is accepted when passkeys are required${enabledLater ? ' later' : ''}`, async (t) => {
+    const dataDir = tempDir(t)
     const files = join(dataDir, 'files')
     mkdirSync(files)
     writeFileSync(join(files, 'a.txt'), 'a')
-    const { child, said, ended, text } = skep(
+    const { child, waitForOutput, ended, text } = skep(
       t,
       [
         ...['start', ...LOCAL, `--data-dir=${dataDir}`, '--agent-control-port=0'],
-        ...(late ? [] : ['--passkeys=required']),
+        ...(enabledLater ? [] : ['--passkeys=required']),
         ...['--agent-listen-port=0', `--agent-download-dir=${files}`],
       ],
       { env: bareEnvironment({ SKEP_AGENT: 'on', SKEP_AGENT_NAME: 'attic' }) },
     )
-    await said(/\(agent\) is running/)
+    await waitForOutput(/\(agent\) is running/)
     const agent = `--data-dir=${join(dataDir, 'agent')}`
     const control = /Control API .* port (\d+)/.exec(text())![1]
-    if (late) {
+    if (enabledLater) {
       const set = skep(t, [
         'ctl',
         'settings',

@@ -16,7 +16,7 @@ import { replicaPlans } from './cluster-plan.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { ctl as ctlHere, folder, LOCAL, skep } from './process.case.ts'
+import { ctl as ctlHere, tempDir, LOCAL, skep } from './process.case.ts'
 
 const HASH = Buffer.from('0123456789abcdef0123456789abcdef01234567', 'hex')
 /** Retransmission interval, shorter than in BEP 15. */
@@ -44,15 +44,15 @@ async function cluster(t: TestContext) {
     await ended
     rmSync(dataDir, { recursive: true, force: true })
   })
-  const { child, ended, said, text } = skep(t, ['start', '--replicas', '3', ...LOCAL_FLAGS, ...own])
-  await said(/Ctrl-C to stop all replicas/)
+  const { child, ended, waitForOutput, text } = skep(t, ['start', '--replicas', '3', ...LOCAL_FLAGS, ...own])
+  await waitForOutput(/Ctrl-C to stop all replicas/)
   const rows: Row[] = [...text().matchAll(/^ +(r\d) +\d +(\d+) +(\d+) +(\d+) +(\d+) /gm)].map((found) => {
     const [pid, udp, http, control] = found.slice(2).map(Number) as [number, number, number, number]
     return { name: found[1]!, pid, udp, http, control }
   })
   const ctl = (row: Row, ...args: string[]) =>
     ctlHere(...args, `--data-dir=${dataDir}`, `--control-port=${row.control}`)
-  return { child, ended, dataDir, rows, said, text, ctl }
+  return { child, ended, dataDir, rows, waitForOutput, text, ctl }
 }
 
 type Cluster = Awaited<ReturnType<typeof cluster>>
@@ -88,7 +88,7 @@ async function connectTo(t: TestContext, { udp }: Row) {
 test('three replicas agree, lose nothing when the leader is killed, and issue connection IDs without a quorum', {
   timeout: 60_000,
 }, async (t) => {
-  const { child, ended, dataDir, rows, said, text, ctl } = await cluster(t)
+  const { child, ended, dataDir, rows, waitForOutput, text, ctl } = await cluster(t)
   assert.deepEqual(
     rows.map((row) => row.name),
     ['r0', 'r1', 'r2'],
@@ -138,7 +138,7 @@ test('three replicas agree, lose nothing when the leader is killed, and issue co
     for (const port of [7001, 7002, 7003]) assert.ok(ports.includes(port), `${port} of ${ports}`)
   }
   await Promise.all(alive.map((client) => client.sees(5)))
-  await said(new RegExp(`${leader} \\(process \\d+\\) was killed \\(SIGKILL\\)`))
+  await waitForOutput(new RegExp(`${leader} \\(process \\d+\\) was killed \\(SIGKILL\\)`))
   assert.match(text(), new RegExp(`skep tracker .*--name=${leader} `))
 
   // Connect must work without a quorum, because some clients wait minutes before they retry a lost one.
@@ -174,7 +174,7 @@ test('--replicas builds a command line for each replica and rejects invalid comb
     ],
     '--initial-members=r0=127.0.0.1:5560,r1=127.0.0.1:5570,r2=127.0.0.1:5580',
   ]
-  for (const word of words) assert.ok(third!.args.includes(word), `${word} in ${third!.args.join(' ')}`)
+  for (const arg of words) assert.ok(third!.args.includes(arg), `${arg} in ${third!.args.join(' ')}`)
   for (const [args, expected] of [
     [['--replicas', '0'], /--replicas is "0"/],
     [['--replicas', '3', '--name', 'x'], /--name cannot be combined with --replicas/],
@@ -197,7 +197,7 @@ test('--replicas builds a command line for each replica and rejects invalid comb
 test('a replica that waits to bootstrap names the missing members and stops cleanly', {
   timeout: 60_000,
 }, async (t) => {
-  const dataDir = folder(t)
+  const dataDir = tempDir(t)
   const port = await freePortSeries()
   const key = join(dataDir, 'key')
   writeFileSync(key, 'k'.repeat(40), { mode: 0o600 })
@@ -212,7 +212,7 @@ test('a replica that waits to bootstrap names the missing members and stops clea
       `--replica-port=${replicaPort}`,
     ])
   const waiting = start(port)
-  await waiting.said(/no answer from r1, r2/)
+  await waiting.waitForOutput(/no answer from r1, r2/)
   waiting.child.kill('SIGTERM')
   const waited = await waiting.ended
   assert.equal(waited.code, 0, waited.out)

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { type Command, Flag, UsageError } from '@skep/cli/command.ts'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
@@ -80,7 +80,7 @@ export async function runCluster(
     keyFile = (await openNetworkKey(config.dataDir, config.networkKeyFile)).path
   } catch (error) {
     if (!(error instanceof DataDirError || error instanceof NetworkKeyError)) throw error
-    complain(error.message)
+    printErrorLines(error.message)
     return await exitIfReadsHang(error.exitCode)
   }
   const plans = replicaPlans(configured, replicas, keyFile)

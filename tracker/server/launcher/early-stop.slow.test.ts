@@ -6,7 +6,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { answering, folder, LOCAL, type Skep, skep } from './process.case.ts'
+import { startServing, tempDir, LOCAL, type Skep, skep } from './process.case.ts'
 
 const LINUX = existsSync('/proc/self/status') ? {} : { skip: 'linux: needs /proc' }
 /** SIGHUP's bit in the caught-signals mask. Skep installs that handler last, and Node installs none. */
@@ -43,14 +43,14 @@ async function stopAt({ child, ended, text }: Skep, dataDir: string, stage: stri
   assert.doesNotMatch(text(), /report this|"level":"(warn|error|fatal)"/, stage)
 }
 
-for (const [what, data] of [
+for (const [label, data] of [
   ['an empty directory', false],
   ['a directory with data', true],
 ] as const)
-  test(`SIGTERM during startup on ${what} exits with 0 and logs "stopped" last`, LINUX, async (t) => {
-    const dataDir = join(folder(t), 'data')
+  test(`SIGTERM during startup on ${label} exits with 0 and logs "stopped" last`, LINUX, async (t) => {
+    const dataDir = join(tempDir(t), 'data')
     if (data) {
-      const { child, ended } = await answering(t, dataDir)
+      const { child, ended } = await startServing(t, dataDir)
       child.kill('SIGTERM')
       await ended
     }
@@ -62,7 +62,7 @@ for (const [what, data] of [
   })
 
 test('Ctrl-C during cluster startup exits with 0 and prints no announce URLs', LINUX, async (t) => {
-  const dataDir = folder(t)
+  const dataDir = tempDir(t)
   const args = [
     'start',
     '--replicas=3',
@@ -70,8 +70,8 @@ test('Ctrl-C during cluster startup exits with 0 and prints no announce URLs', L
     `--replica-port=${await freePortSeries()}`,
     `--data-dir=${dataDir}`,
   ]
-  const { child, ended, text, said } = skep(t, args)
-  await said(/starting 3 replicas/)
+  const { child, ended, text, waitForOutput } = skep(t, args)
+  await waitForOutput(/starting 3 replicas/)
   child.kill('SIGINT')
   const { code } = await ended
   assert.equal(code, 0, text())

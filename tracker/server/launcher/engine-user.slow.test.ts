@@ -9,7 +9,7 @@ import { after, type TestContext, test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { SKEP } from '@skep/testing/harness/skep.ts'
 import { openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
-import { folder, LOCAL, type Skep, skep } from './process.case.ts'
+import { tempDir, LOCAL, type Skep, skep } from './process.case.ts'
 
 const USER = 10001
 const CAPABILITIES = '-all,+net_admin,+net_raw,+bpf,+ipc_lock,+setuid'
@@ -44,21 +44,21 @@ const threadsOf = (pid: number): string[] =>
     }
   })
 
-for (const [what, name, warning] of [
+for (const [label, name, warning] of [
   ['active', SERVER_INTERFACE, /bypass this machine's firewall/],
   ['unavailable', 'absent0', /is not active.*interface absent0 does not exist/],
 ] as const)
-  test(`AF_XDP in a container (${what}): the process runs as the owner of the volume and keeps only CAP_IPC_LOCK`, {
+  test(`AF_XDP in a container (${label}): the process runs as the owner of the volume and keeps only CAP_IPC_LOCK`, {
     skip,
   }, async (t) => {
-    const dataDir = folder(t)
+    const dataDir = tempDir(t)
     // This file is read early, together with the options.
     writeFileSync(join(dataDir, 'changed.json'), '{}', { mode: 0o600 })
     for (const path of [dataDir, join(dataDir, 'changed.json')]) chownSync(path, USER, USER)
     const words = ['tracker', ...LOCAL, '--udp-port=6969', `--data-dir=${dataDir}`, '--udp-engine=xdp']
     const running = await atServer!(async () => contained(t, [...words, `--udp-interface=${name}`]))
-    assert.match((await running.line(/udp-engine xdp|^answering/)).msg, warning, running.text())
-    await running.line(/^answering/)
+    assert.match((await running.waitForLog(/udp-engine xdp|^answering/)).msg, warning, running.text())
+    await running.waitForLog(/^answering/)
     for (const status of threadsOf(running.child.pid!)) {
       assert.match(status, new RegExp(`^Uid:(\\s+${USER}){4}$`, 'm'))
       const sets = [...status.matchAll(/^Cap(?:Inh|Prm|Eff|Amb):\s*(\w+)$/gm)]

@@ -22,7 +22,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { estimateEntropyBits, MIN_KEY_BITS } from '../../admin/keys/key-warnings.ts'
-import { answering, folder, LOCAL, skep } from './process.case.ts'
+import { startServing, tempDir, LOCAL, skep } from './process.case.ts'
 
 const windows = process.platform === 'win32'
 const root = process.getuid?.() === 0
@@ -41,8 +41,8 @@ test(
   'a new data directory is private, and an open one is made private at startup with a log message',
   POSIX,
   async (t) => {
-    const path = join(folder(t), 'a', 'b')
-    const first = await answering(t, path)
+    const path = join(tempDir(t), 'a', 'b')
+    const first = await startServing(t, path)
     assert.equal(
       (await first.get(`/announce?info_hash=${'%01'.repeat(20)}&peer_id=${'p'.repeat(20)}&port=7001&left=0`))
         .status,
@@ -53,23 +53,23 @@ test(
     assert.equal((await first.ended).code, 0)
     for (const p of everything(path)) chmodSync(p, lstatSync(p).isDirectory() ? 0o755 : 0o644)
 
-    const second = await answering(t, path)
+    const second = await startServing(t, path)
     assert.deepEqual(open(path), [])
-    const { files } = await second.line(/was accessible to other users; restricted it/)
+    const { files } = await second.waitForLog(/was accessible to other users; restricted it/)
     assert.ok(Number(files) > 5, String(files))
   },
 )
 
 test('a world-readable or guessable key is used, with a warning that gives the fix', POSIX, async (t) => {
-  const [path, other] = [join(folder(t), 'key'), folder(t)]
+  const [path, other] = [join(tempDir(t), 'key'), tempDir(t)]
   chmodSync(other, 0o755)
   writeFileSync(join(other, 'letter.txt'), 'mine')
   chmodSync(join(other, 'letter.txt'), 0o644)
   writeFileSync(path, `${'swordfish'.repeat(4)}\n`)
   chmodSync(path, 0o644)
-  const { line } = await answering(t, other, `--network-key-file=${path}`)
-  await line(/readable by other users \(mode 644\).*chmod 600/)
-  await line(/line 1: the key is easy to guess.*openssl rand -hex 32/)
+  const { waitForLog } = await startServing(t, other, `--network-key-file=${path}`)
+  await waitForLog(/readable by other users \(mode 644\).*chmod 600/)
+  await waitForLog(/line 1: the key is easy to guess.*openssl rand -hex 32/)
   // A directory with unrelated files keeps its mode. Only Skep's own files are made private.
   assert.deepEqual(open(other), [other, join(other, 'letter.txt')])
 })
@@ -109,7 +109,7 @@ function mounted(t: TestContext, options: string): string {
 async function refused(t: TestContext, path: string, more: Parameters<typeof skep>[2] = {}) {
   const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${path}`], more)
   const { code } = await tracker.ended
-  const { msg } = await tracker.line(/data directory/)
+  const { msg } = await tracker.waitForLog(/data directory/)
   assert.doesNotMatch(tracker.text(), /report this/)
   return { code, msg }
 }
@@ -137,13 +137,13 @@ test(
     assert.equal(fresh.code, 75)
     assert.match(fresh.msg, /data directory .*data: the disk is full.* KiB free.*free some space/)
     rmSync(join(disk, 'filling'))
-    const first = await answering(t, join(disk, 'data'))
+    const first = await startServing(t, join(disk, 'data'))
     first.child.kill('SIGTERM')
     assert.equal((await first.ended).code, 0)
     fill(join(disk, 'filling'))
     assert.equal((await refused(t, join(disk, 'data'))).code, 75)
     rmSync(join(disk, 'filling'))
-    await answering(t, join(disk, 'data'))
+    await startServing(t, join(disk, 'data'))
   },
 )
 
@@ -152,7 +152,7 @@ test(
   MOUNTS,
   async (t) => {
     const disk = mounted(t, 'size=8m')
-    const first = await answering(t, join(disk, 'data'))
+    const first = await startServing(t, join(disk, 'data'))
     first.child.kill('SIGTERM')
     await first.ended
     execFileSync('mount', ['-o', 'remount,ro', disk])
@@ -168,7 +168,7 @@ test(
 )
 
 test('a data directory of another user exits with 77 and names the owner', POSIX, async (t) => {
-  const path = folder(t)
+  const path = tempDir(t)
   chmodSync(path, 0o755)
   const data = join(path, 'data')
   mkdirSync(join(data, 'replica'), { recursive: true })
@@ -190,7 +190,7 @@ test('a data directory of another user exits with 77 and names the owner', POSIX
 })
 
 test('a data directory that is a file exits with 74', async (t) => {
-  const path = join(folder(t), 'file')
+  const path = join(tempDir(t), 'file')
   writeFileSync(path, '')
   const { code, msg } = await refused(t, path)
   assert.equal(code, 74)

@@ -6,14 +6,14 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { newCommand } from '@skep/cli/command.ts'
 import { addConfigFlags, configOf } from '../../config/table.ts'
-import { announce, folder, get, LOCAL, skep } from './process.case.ts'
+import { announce, tempDir, get, LOCAL, skep } from './process.case.ts'
 import { clusterBanner } from './banner.ts'
 
 test('skep start prints progress, marks URLs whose clients are rejected, and warns about rejections', async (t) => {
-  const dataDir = join(folder(t), 'data')
+  const dataDir = join(tempDir(t), 'data')
   const args = ['start', ...LOCAL.filter((flag) => !/log-format/.test(flag)), `--data-dir=${dataDir}`]
-  const { child, said, ended, text } = skep(t, [...args, '--allow-private-ips=off'])
-  await said(/Press Ctrl-C to stop/)
+  const { child, waitForOutput, ended, text } = skep(t, [...args, '--allow-private-ips=off'])
+  await waitForOutput(/Press Ctrl-C to stop/)
   assert.match(text(), /^skep: starting r0 as a new single-replica tracker in .*data/)
   const reason = '127\\.0\\.0\\.1 is a private IP address, which this tracker does not accept'
   const urls = text().match(
@@ -25,13 +25,13 @@ test('skep start prints progress, marks URLs whose clients are rejected, and war
   const announced = skep(t, ['announce', /udp:\/\/127\.0\.0\.1:\d+\/announce/.exec(text())![0]])
   assert.equal((await announced.ended).code, 1)
   assert.match(announced.text(), new RegExp(reason))
-  await said(/announces were rejected because of their source address/)
+  await waitForOutput(/announces were rejected because of their source address/)
   assert.match((await get(port, announce(7001))).text, new RegExp(reason))
   child.kill('SIGTERM')
   assert.equal((await ended).code, 0)
 
   const again = skep(t, args)
-  await again.said(/Press Ctrl-C to stop/)
+  await again.waitForOutput(/Press Ctrl-C to stop/)
   assert.match(again.text(), /^skep: starting r0 with the existing data in .*data/)
 })
 

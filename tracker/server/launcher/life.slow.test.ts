@@ -5,10 +5,10 @@ import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePort } from '@skep/testing/harness/ports.ts'
-import { announce, answering, ctl as ctlHere, folder, trackerUntil } from './process.case.ts'
+import { announce, startServing, ctl as ctlHere, tempDir, trackerUntil } from './process.case.ts'
 
 test('before bootstrap a replica is live but not ready, and names the members it waits for', async (t) => {
-  const dir = folder(t)
+  const dir = tempDir(t)
   const key = join(dir, 'key')
   const [old, fresh] = ['o'.repeat(32), 'f'.repeat(32)]
   writeFileSync(key, `${old}\n${fresh}\n`, { mode: 0o600 })
@@ -41,7 +41,7 @@ test('before bootstrap a replica is live but not ready, and names the members it
 })
 
 test('a draining replica is not ready but keeps serving, and the drain can be undone', async (t) => {
-  const { get, ctl, ended } = await answering(t, folder(t))
+  const { get, ctl, ended } = await startServing(t, tempDir(t))
   assert.equal((await get('/readyz')).status, 200)
   const { text } = await ctl('drain', '--for', '1ms')
   assert.match(text, /only member, so leadership cannot be transferred; this replica fails readiness but keeps serving/)
@@ -56,9 +56,9 @@ test('a draining replica is not ready but keeps serving, and the drain can be un
 })
 
 test('a backup bootstraps a new cluster, and a restore never overwrites existing data', async (t) => {
-  const dir = folder(t)
+  const dir = tempDir(t)
   const [first, second, file] = [join(dir, 'a'), join(dir, 'b'), join(dir, 'table.skep')]
-  const from = await answering(t, first)
+  const from = await startServing(t, first)
   for (const port of [7001, 7002, 7003]) assert.equal((await from.get(announce(port))).status, 200)
   const nowhere = await from.ctl('snapshot', 'save', join(dir, 'none', 'table.skep'))
   assert.deepEqual([nowhere.code, /^skep: .*: the directory does not exist/.test(nowhere.text)], [74, true])
@@ -90,7 +90,7 @@ test('a backup bootstraps a new cluster, and a restore never overwrites existing
 
   const restored = await ctlHere('snapshot', 'restore', file, `--data-dir=${second}`, '--name=r5')
   assert.equal(restored.code, 0, restored.text)
-  const to = await answering(t, second, '--name=r5')
+  const to = await startServing(t, second, '--name=r5')
   assert.match((await to.get(announce(7004))).text, /8:completei4e/)
   const { clusterId } = JSON.parse((await to.get('/stats')).text) as { clusterId: string }
   assert.ok(!saved.text.includes(clusterId) && restored.text.includes(clusterId))

@@ -17,7 +17,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { announce, answering, ctl, folder, get, HASH, LOCAL, skep } from './process.case.ts'
+import { announce, startServing, ctl, tempDir, get, HASH, LOCAL, skep } from './process.case.ts'
 
 const POSIX = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
 const HANGS =
@@ -26,12 +26,12 @@ const HANGS =
     : { skip: 'fuse: needs root and /dev/fuse' }
 
 test('a deny list applies from the very first response', async (t) => {
-  const path = join(folder(t), 'deny.txt')
+  const path = join(tempDir(t), 'deny.txt')
   writeFileSync(path, `${HASH}\n`)
   const [port] = (await freePorts(1)) as [number]
-  const args = ['tracker', ...LOCAL, `--data-dir=${folder(t)}`, `--http-port=${port}`, `--deny-list=${path}`]
-  const { line, text } = skep(t, args)
-  const serving = line(/^answering$/).then(() => true)
+  const args = ['tracker', ...LOCAL, `--data-dir=${tempDir(t)}`, `--http-port=${port}`, `--deny-list=${path}`]
+  const { waitForLog, text } = skep(t, args)
+  const serving = waitForLog(/^answering$/).then(() => true)
   for (let done = false; !done; ) {
     done = await Promise.race([serving, new Promise<false>((resolve) => setImmediate(() => resolve(false)))])
     const { text: body } = await get(port, announce(7001)).catch(() => ({ text: '' }))
@@ -45,7 +45,7 @@ test(
   'an unreadable or invalid list prevents startup, and the error names the file and line',
   POSIX,
   async (t) => {
-    const dir = folder(t)
+    const dir = tempDir(t)
     const [missing, bad, pipe] = [join(dir, 'none'), join(dir, 'bad'), join(dir, 'pipe')]
     writeFileSync(bad, `# mine\n${HASH}\n${HASH.slice(1)}\n`)
     execFileSync('mkfifo', [pipe])
@@ -66,13 +66,13 @@ test(
   'a list stays active when its file breaks, the error is reported, and shutdown does not block',
   POSIX,
   async (t) => {
-    const dataDir = folder(t)
+    const dataDir = tempDir(t)
     const path = join(dataDir, 'deny.txt')
     writeFileSync(path, `${HASH}\n`)
-    const tracker = await answering(t, dataDir, `--deny-list=${path}`)
+    const tracker = await startServing(t, dataDir, `--deny-list=${path}`)
     rmSync(path)
     execFileSync('mkfifo', [path])
-    await tracker.line(/deny.txt: it is a named pipe.*keeping the current list/)
+    await tracker.waitForLog(/deny.txt: it is a named pipe.*keeping the current list/)
     assert.match((await tracker.get(announce(7001))).text, /failure reason/)
     const ready = await tracker.get('/readyz')
     assert.deepEqual([ready.status, /deny.txt: it is a named pipe/.test(ready.text)], [200, true], ready.text)
@@ -85,15 +85,15 @@ test(
 )
 
 test('the tracker keeps serving and stops cleanly when the file system of a list hangs', HANGS, async (t) => {
-  const dataDir = folder(t)
+  const dataDir = tempDir(t)
   const [link, good] = [join(dataDir, 'link'), join(dataDir, 'good')]
   writeFileSync(good, `${HASH}\n`)
   symlinkSync(good, link)
-  const tracker = await answering(t, dataDir, `--deny-list=${link}`)
+  const tracker = await startServing(t, dataDir, `--deny-list=${link}`)
   const mount = hanging(t)
   rmSync(link)
   symlinkSync(join(mount, 'list'), link)
-  await tracker.line(/link: the file system did not respond within 10 s; keeping the current list/)
+  await tracker.waitForLog(/link: the file system did not respond within 10 s; keeping the current list/)
   assert.match((await tracker.get(announce(7001))).text, /failure reason/)
   tracker.child.kill('SIGTERM')
   assert.equal((await tracker.ended).code, 0)
@@ -104,12 +104,12 @@ test(
   'the network key stays valid and shutdown does not block when its file becomes a pipe or hangs',
   HANGS,
   async (t) => {
-    const dir = folder(t)
+    const dir = tempDir(t)
     const [link, pipe] = [join(dir, 'link'), join(dir, 'pipe')]
     writeFileSync(join(dir, 'good'), `${'0123456789abcdef'.repeat(4)}\n`)
     execFileSync('mkfifo', [pipe])
     symlinkSync(join(dir, 'good'), link)
-    const tracker = await answering(t, join(dir, 'data'), `--network-key-file=${link}`)
+    const tracker = await startServing(t, join(dir, 'data'), `--network-key-file=${link}`)
     const status = async (): Promise<string> => {
       const where = [`--control-port=${tracker.control}`, `--network-key-file=${join(dir, 'good')}`]
       return (await ctl('status', ...where)).text
@@ -132,7 +132,7 @@ test(
 )
 
 test('a key file that hangs at startup causes a temporary failure instead of a hang', HANGS, async (t) => {
-  const [dir, mount] = [folder(t), hanging(t)]
+  const [dir, mount] = [tempDir(t), hanging(t)]
   const key = `--network-key-file=${mount}/key`
   const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, key])
   const ctl = skep(t, ['ctl', 'status', key])

@@ -8,15 +8,15 @@ import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { type CommandResult, runProgram } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
-import { announce, answering, folder, HASH, skep } from './process.case.ts'
+import { announce, startServing, tempDir, HASH, skep } from './process.case.ts'
 
 /** Runs skep until it exits. */
 const run = (args: readonly string[], environment: Record<string, string> = {}): Promise<CommandResult> =>
   runProgram(skepCommand(args), { env: bareEnvironment(environment) })
 
 test('a tracker serves announces, keeps its peers across a restart and exits with 0', async (t) => {
-  const dataDir = join(folder(t), 'a', 'b')
-  const first = await answering(t, dataDir)
+  const dataDir = join(tempDir(t), 'a', 'b')
+  const first = await startServing(t, dataDir)
   assert.equal((await first.get('/livez')).status, 200)
   assert.equal((await first.get('/readyz')).status, 200)
   assert.match((await first.get(announce(7001))).text, /8:completei1e/)
@@ -24,7 +24,7 @@ test('a tracker serves announces, keeps its peers across a restart and exits wit
   first.child.kill('SIGTERM')
   assert.equal((await first.ended).code, 0)
 
-  const second = await answering(t, dataDir)
+  const second = await startServing(t, dataDir)
   assert.match((await second.get(announce(7002))).text, /8:completei2e/)
   const stats = JSON.parse((await second.get('/stats')).text)
   assert.deepEqual([stats.role, stats.members, stats.torrents, stats.peers], ['leader', 1, 1, 2])
@@ -35,8 +35,8 @@ test('a tracker serves announces, keeps its peers across a restart and exits wit
 })
 
 test('ctl status, settings, access, snapshot, doctor and stop --purge work against a real tracker', async (t) => {
-  const dataDir = folder(t)
-  const { get, ctl, ended } = await answering(t, dataDir)
+  const dataDir = tempDir(t)
+  const { get, ctl, ended } = await startServing(t, dataDir)
   assert.match((await ctl('status')).out, /^state +serving$/m)
   const status = JSON.parse((await ctl('status', '--json')).out)
   assert.deepEqual([status.state, status.raft.role], ['STATE_SERVING', 'ROLE_LEADER'])
@@ -66,25 +66,25 @@ test('ctl status, settings, access, snapshot, doctor and stop --purge work again
   assert.equal((await ctl('stop', '--purge')).code, 0)
   assert.equal((await ended).code, 0)
   assert.deepEqual(existsSync(join(dataDir, 'replica')) ? readdirSync(join(dataDir, 'replica')) : [], [])
-  const gone = await ctl('status')
-  assert.deepEqual([gone.code, /cannot connect/.test(gone.err)], [69, true])
+  const lost = await ctl('status')
+  assert.deepEqual([lost.code, /cannot connect/.test(lost.err)], [69, true])
 })
 
 test('a watched deny list applies at startup, and an invalid update keeps the old list', async (t) => {
-  const dataDir = folder(t)
+  const dataDir = tempDir(t)
   const list = join(dataDir, 'deny.txt')
   writeFileSync(list, `${HASH}\n`)
-  const { get, line, ctl } = await answering(t, dataDir, '--deny-list', list)
-  await line(/--deny-list: list applied/)
+  const { get, waitForLog, ctl } = await startServing(t, dataDir, '--deny-list', list)
+  await waitForLog(/--deny-list: list applied/)
   assert.match((await get(announce(7001))).text, /failure reason/)
   writeFileSync(list, 'no hash\n')
-  await line(/line 1: "no hash" is not an info_hash/)
+  await waitForLog(/line 1: "no hash" is not an info_hash/)
   assert.match((await ctl('access', 'deny', 'list')).out, new RegExp(HASH))
 })
 
 test('startup failures print the cause and a fix, and exit with the matching code', async (t) => {
-  const dataDir = folder(t)
-  const { ports } = await answering(t, dataDir)
+  const dataDir = tempDir(t)
+  const { ports } = await startServing(t, dataDir)
   const other = join(dataDir, 'other')
   const start = (...args: string[]) =>
     run(['tracker', ...LOCAL_FLAGS, '--data-dir', other, '--log-format', 'json', ...args])
@@ -115,8 +115,8 @@ test('startup failures print the cause and a fix, and exit with the matching cod
 })
 
 test('a corrupt log exits with 74 and explains what to do', async (t) => {
-  const dataDir = folder(t)
-  const { child, ended } = await answering(t, dataDir)
+  const dataDir = tempDir(t)
+  const { child, ended } = await startServing(t, dataDir)
   child.kill('SIGTERM')
   await ended
   rmSync(join(dataDir, 'replica', 'mark'))
@@ -127,9 +127,9 @@ test('a corrupt log exits with 74 and explains what to do', async (t) => {
 })
 
 test('skep start prints announce URLs, and --purge-on-stop deletes the log', async (t) => {
-  const dataDir = folder(t)
-  const { child, said, ended } = skep(t, ['start', ...LOCAL_FLAGS, '--data-dir', dataDir, '--purge-on-stop'])
-  await said(/Press Ctrl-C to stop/)
+  const dataDir = tempDir(t)
+  const { child, waitForOutput, ended } = skep(t, ['start', ...LOCAL_FLAGS, '--data-dir', dataDir, '--purge-on-stop'])
+  await waitForOutput(/Press Ctrl-C to stop/)
   child.kill('SIGINT')
   const { code, out } = await ended
   assert.equal(code, 0)

@@ -2,7 +2,7 @@
 // or stop request, and turn every failure into a log message and an exit code.
 
 import { newCommand } from '@skep/cli/command.ts'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
@@ -70,14 +70,14 @@ async function command(
   const configured = configOf(parsed, process.env, readOverrides)
   const { config, configText, warnings } = configured
   if (configText !== null) {
-    for (const warning of warnings) complain(warning)
+    for (const warning of warnings) printErrorLines(warning)
     process.stdout.write(configText)
     return OK
   }
   const replicas = format === 'pretty' ? replicasOf(parsed) : 1
   const agent = format === 'pretty' ? agentArgs(parsed, configured, process.env) : null
   if (replicas > 1) {
-    for (const warning of warnings) complain(warning)
+    for (const warning of warnings) printErrorLines(warning)
     return await runCluster(configured, replicas, agent)
   }
   process.title = `skep ${config.name}`

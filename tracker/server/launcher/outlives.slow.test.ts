@@ -12,7 +12,7 @@ import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
-import { answering, folder, get, type Line, LOCAL, skep } from './process.case.ts'
+import { startServing, tempDir, get, type Line, LOCAL, skep } from './process.case.ts'
 
 const POSIX =
   process.platform === 'win32' ? { skip: 'posix: Windows has neither named pipes nor SIGUSR1' } : {}
@@ -39,7 +39,7 @@ test(
   'when the log reader disconnects, the tracker keeps serving and reports the lost lines to the next reader',
   POSIX,
   async (t) => {
-    const dataDir = folder(t)
+    const dataDir = tempDir(t)
     const [pipe, list] = [join(dataDir, 'pipe'), join(dataDir, 'list')]
     execFileSync('mkfifo', [pipe])
     let entries = 0
@@ -54,9 +54,9 @@ test(
     change()
     while ((await lostLines(http)) === 0);
     assert.equal((await get(http, '/readyz')).status, 200)
-    const telling = readUntil(pipe, /log lines were dropped/)
+    const lossReport = readUntil(pipe, /log lines were dropped/)
     change()
-    assert.match(String((await telling).why), /reader of standard output has exited/)
+    assert.match(String((await lossReport).why), /reader of standard output has exited/)
     child.kill('SIGTERM')
     assert.equal((await ended).code, 0)
   },
@@ -65,7 +65,7 @@ test(
 test('the tracker starts, serves and stops while its log output is on a full disk', FULL, async (t) => {
   const full = openSync('/dev/full', 'w')
   const [port] = (await freePorts(1)) as [number]
-  const args = ['tracker', ...LOCAL, `--data-dir=${folder(t)}`, `--http-port=${port}`]
+  const args = ['tracker', ...LOCAL, `--data-dir=${tempDir(t)}`, `--http-port=${port}`]
   const { child, ended } = skep(t, args, { stdio: ['ignore', full, full] })
   closeSync(full)
   for (let status = 0; status !== 200; )
@@ -81,7 +81,7 @@ test(
   'SIGUSR1 does not open the debugger in a tracker, a cluster parent or its replicas',
   POSIX,
   async (t) => {
-    const alone = await answering(t, folder(t))
+    const alone = await startServing(t, tempDir(t))
     alone.child.kill('SIGUSR1')
     assert.equal((await alone.get('/livez')).status, 200)
     alone.child.kill('SIGTERM')
@@ -93,9 +93,9 @@ test(
       '--replicas=3',
       ...LOCAL,
       `--replica-port=${await freePortSeries()}`,
-      `--data-dir=${folder(t)}`,
+      `--data-dir=${tempDir(t)}`,
     ])
-    await cluster.said(/Ctrl-C to stop all/)
+    await cluster.waitForOutput(/Ctrl-C to stop all/)
     const pids = [...cluster.text().matchAll(/^ +r\d +\d +(\d+) /gm)].map((m) => Number(m[1]))
     assert.equal(pids.length, 3)
     for (const pid of [cluster.child.pid!, ...pids]) process.kill(pid, 'SIGUSR1')
@@ -112,7 +112,7 @@ test('SIGUSR1 does not open the debugger in the operator or a client command', P
   t.after(() => api.close())
   await once(api, 'listening')
   const { port } = api.address() as { port: number }
-  const kubeconfig = join(folder(t), 'config')
+  const kubeconfig = join(tempDir(t), 'config')
   const cluster = { clusters: [{ name: 'c', cluster: { server: `http://127.0.0.1:${port}` } }] }
   const user = {
     users: [{ name: 'u', user: {} }],
@@ -123,15 +123,15 @@ test('SIGUSR1 does not open the debugger in the operator or a client command', P
   const [metrics] = (await freePorts(1)) as [number]
   const args = ['operator', '--leader-elect=off', `--metrics-port=${metrics}`]
   const operator = skep(t, args, { env: environment })
-  await operator.line(/^started/)
+  await operator.waitForLog(/^started/)
   operator.child.kill('SIGUSR1')
   operator.child.kill('SIGTERM')
   await operator.ended
   assert.doesNotMatch(operator.text(), OPENED)
 
-  const asking = once(api, 'request')
+  const requestReceived = once(api, 'request')
   const announce = skep(t, ['announce', `http://127.0.0.1:${port}/announce`])
-  await asking
+  await requestReceived
   announce.child.kill('SIGUSR1')
   announce.child.kill('SIGTERM')
   await announce.ended

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { networkKeyName } from '../../admin/keys/network-key.ts'
-import { announce, ctl, folder, get, LOCAL, type Skep, skep } from './process.case.ts'
+import { announce, ctl, tempDir, get, LOCAL, type Skep, skep } from './process.case.ts'
 
 type Member = { readonly name: string; readonly number: number; readonly connection: string }
 type Refused = {
@@ -25,7 +25,7 @@ type Status = {
 const KEYS = { right: 'r'.repeat(40), wrong: 'w'.repeat(40) }
 
 function replicas(t: TestContext) {
-  const dir = folder(t)
+  const dir = tempDir(t)
   for (const [name, key] of Object.entries(KEYS)) writeFileSync(join(dir, name), key, { mode: 0o600 })
   const start = (name: string, port: number, more: readonly string[], key = 'right'): Skep =>
     skep(t, [
@@ -53,16 +53,16 @@ test('a replica joins through a peers file, and one with the wrong key is reject
   const { dir, start, until } = replicas(t)
   const port = await freePortSeries()
   const first = start('r0', port, [`--initial-members=r0=127.0.0.1:${port}`])
-  const { http, control } = await first.line(/^answering$/)
+  const { http, control } = await first.waitForLog(/^answering$/)
 
   // The first address in the file is unreachable.
   const peers = join(dir, 'peers.json')
   writeFileSync(peers, `["127.0.0.1:1", {"name": "r0", "address": "127.0.0.1:${port}"}]`)
   const joined = start('r1', port + 10, [`--peers-file=${peers}`, '--id=7'])
-  assert.equal((await joined.line(/^answering$/)).id, 7)
+  assert.equal((await joined.waitForLog(/^answering$/)).id, 7)
 
   const outsider = start('r2', port + 20, [`--peers-file=${peers}`], 'wrong')
-  const waits = await outsider.line(/^waiting: /)
+  const waits = await outsider.waitForLog(/^waiting: /)
   const its = await until(waits.control, (s) => /different network key/.test(s.bootstrapPendingReason), 'wrong')
   assert.match(
     its.bootstrapPendingReason,
@@ -101,15 +101,15 @@ test('members that all moved find each other through the peers file, and an inva
   const [at0, at1] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 10}`]
   const members = `--initial-members=r0=${at0},r1=${at1}`
   const before = [start('r0', port, [members]), start('r1', port + 10, [members])]
-  for (const one of before) await one.line(/^answering$/)
-  for (const one of before) one.child.kill('SIGTERM')
-  for (const one of before) await one.ended
+  for (const item of before) await item.waitForLog(/^answering$/)
+  for (const item of before) item.child.kill('SIGTERM')
+  for (const item of before) await item.ended
 
   const next = await freePortSeries()
   const peers = join(dir, 'peers.json')
   writeFileSync(peers, `["127.0.0.1:${next}", "127.0.0.1:${next + 10}"]`)
   const after = [0, 1].map((i) => start(`r${i}`, next + 10 * i, [`--peers-file=${peers}`]))
-  const [{ control }] = await Promise.all(after.map((one) => one.line(/^answering$/)) as [Promise<never>])
+  const [{ control }] = await Promise.all(after.map((item) => item.waitForLog(/^answering$/)) as [Promise<never>])
   const whole = await until(control, (s) =>
     s.raft!.members.every((m) => ['', 'connected'].includes(m.connection)),
   )

@@ -16,7 +16,7 @@ import { ctlCommand } from '../../commands/ctl/main.ts'
 export const LOCAL = [...LOCAL_FLAGS, '--log-format=json']
 export const HASH = '0123456789abcdef0123456789abcdef01234567'
 
-export function folder(t: TestContext): string {
+export function tempDir(t: TestContext): string {
   const path = mkdtempSync(join(tmpdir(), 'skep-process-'))
   t.after(() => rmSync(path, { recursive: true, force: true }))
   return path
@@ -30,9 +30,9 @@ export type Line = Readonly<Record<string, unknown>> & { readonly msg: string }
 
 export type Skep = WatchedProcess & {
   /** Resolves with the first past or future log line that matches. Rejects if the process exits first. */
-  line(pattern: RegExp): Promise<Line>
+  waitForLog(pattern: RegExp): Promise<Line>
   /** Resolves with the first match in the combined output. */
-  said(pattern: RegExp): Promise<string>
+  waitForOutput(pattern: RegExp): Promise<string>
 }
 
 type Start = (program: string, args: readonly string[], options: SpawnOptions) => ChildProcess
@@ -58,8 +58,8 @@ export function skep(
     (watched.text().match(/^\{.*\n/gm) ?? []).map((line) => JSON.parse(line) as Line)
   return {
     ...watched,
-    line: (pattern) => watched.waitFor(String(pattern), () => lines().find(({ msg }) => pattern.test(msg))),
-    said: (pattern) => watched.waitFor(String(pattern), () => pattern.exec(watched.text())?.[0]),
+    waitForLog: (pattern) => watched.waitFor(String(pattern), () => lines().find(({ msg }) => pattern.test(msg))),
+    waitForOutput: (pattern) => watched.waitFor(String(pattern), () => pattern.exec(watched.text())?.[0]),
   }
 }
 
@@ -89,7 +89,7 @@ export async function ctl(...args: string[]) {
 /** Starts a tracker on free ports and resolves once it logs a message that matches `ready` and names them. */
 export async function trackerUntil(t: TestContext, ready: RegExp, dataDir: string, ...more: string[]) {
   const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`, ...more])
-  const ports = await tracker.line(ready)
+  const ports = await tracker.waitForLog(ready)
   return {
     ...tracker,
     ports,
@@ -101,5 +101,5 @@ export async function trackerUntil(t: TestContext, ready: RegExp, dataDir: strin
 }
 
 /** Starts a tracker on free ports and resolves once it is serving. */
-export const answering = (t: TestContext, dataDir: string, ...more: string[]) =>
+export const startServing = (t: TestContext, dataDir: string, ...more: string[]) =>
   trackerUntil(t, /^answering$/, dataDir, ...more)

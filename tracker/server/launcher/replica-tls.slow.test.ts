@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { clusterCa, foreignCa, replicaPem } from '../../replica/transport/auth/certificates.case.ts'
-import { announce, ctl, folder, get, LOCAL, type Skep, skep } from './process.case.ts'
+import { announce, ctl, tempDir, get, LOCAL, type Skep, skep } from './process.case.ts'
 
 type Status = {
   readonly raft?: {
@@ -27,14 +27,14 @@ type Status = {
 }
 
 function replicas(t: TestContext) {
-  const dir = folder(t)
+  const dir = tempDir(t)
   const key = join(dir, 'network.key')
   writeFileSync(key, 'k'.repeat(40), { mode: 0o600 })
   const tls = (name: string, pem = replicaPem(name)): string[] =>
-    (['cert', 'key', 'ca'] as const).map((what) => {
-      const path = join(dir, `${name}.${what}`)
-      writeFileSync(path, pem[what], { mode: 0o600 })
-      return `--replica-tls-${what}=${path}`
+    (['cert', 'key', 'ca'] as const).map((label) => {
+      const path = join(dir, `${name}.${label}`)
+      writeFileSync(path, pem[label], { mode: 0o600 })
+      return `--replica-tls-${label}=${path}`
     })
   const start = (name: string, port: number, more: readonly string[], by = tls(name)): Skep =>
     skep(t, [
@@ -63,9 +63,9 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   const port = await freePortSeries()
   const named = `--initial-members=r0=127.0.0.1:${port},r1=127.0.0.1:${port + 10}`
   const first = start('r0', port, [named])
-  await first.line(/^waiting: /)
+  await first.waitForLog(/^waiting: /)
   const second = start('r1', port + 10, [named])
-  const [a, b] = await Promise.all([first.line(/^answering$/), second.line(/^answering$/)])
+  const [a, b] = await Promise.all([first.waitForLog(/^answering$/), second.waitForLog(/^answering$/)])
 
   // Announces at either replica must reach both, and also a new member through a snapshot.
   for (const [i, { http }] of [a, b].entries())
@@ -73,7 +73,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   for (const { control } of [a, b])
     assert.equal((await ctl('snapshot', 'take', ...lifecycleRequested(control))).code, 0)
   const third = start('r2', port + 20, [`--join=127.0.0.1:${port}`])
-  const c = await third.line(/^answering$/)
+  const c = await third.waitForLog(/^answering$/)
   assert.match((await get(c.http, announce(7003))).text, /8:completei3e/)
   const { raft } = await until(
     a.control,
@@ -84,7 +84,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   // This certificate comes from a different CA.
   const by = tls('r3', replicaPem('r3', foreignCa))
   const outsider = start('r3', port + 5, [`--join=127.0.0.1:${port}`], by)
-  const waits = await outsider.line(/^waiting: /)
+  const waits = await outsider.waitForLog(/^waiting: /)
   const its = await until(waits.control, (s) => /is not in --replica-tls-ca/.test(s.bootstrapPendingReason))
   assert.match(its.bootstrapPendingReason, /the certificate for r0 is signed by a CA that is not in/)
   const rejected = await until(a.control, (s) => s.raft!.refusedDials.length > 0)
@@ -102,7 +102,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   first.child.kill('SIGTERM')
   await first.ended
   assert.equal((await ctl('recover', '--force', `--data-dir=${join(dir, 'r0')}`)).code, 0)
-  const alone = await start('r0', port, [named]).line(/^answering$/)
+  const alone = await start('r0', port, [named]).waitForLog(/^answering$/)
   assert.match((await get(alone.http, announce(7004))).text, /8:completei4e/)
 })
 

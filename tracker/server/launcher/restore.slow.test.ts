@@ -18,15 +18,15 @@ import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { PUT, SEEDER } from '../../swarm/table/change.ts'
 import { limitsFor } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { announce, answering, ctl, folder, HASH, LOCAL, skep } from './process.case.ts'
+import { announce, startServing, ctl, tempDir, HASH, LOCAL, skep } from './process.case.ts'
 
 const OTHER = 'f'.repeat(40)
 const KEY = 'k'.repeat(40)
 
 test('restoring into a running cluster previews the loss and requires the cluster ID', async (t) => {
-  const dir = folder(t)
+  const dir = tempDir(t)
   const [file, data] = [join(dir, 'table.skep'), join(dir, 'data')]
-  const { control, get } = await answering(t, data)
+  const { control, get } = await startServing(t, data)
   const here = [`--data-dir=${data}`, `--control-port=${control}`]
   for (const port of [7001, 7002, 7003]) await get(announce(port))
   assert.equal((await ctl('snapshot', 'save', file, ...here)).code, 0)
@@ -65,7 +65,7 @@ test('restoring into a running cluster previews the loss and requires the cluste
   assert.doesNotMatch((await get(`/scrape?info_hash=${OTHER.replace(/../g, '%$&')}`)).text, /8:completei1e/)
 
   // An empty cluster needs no confirmation.
-  const fresh = await answering(t, join(dir, 'fresh'))
+  const fresh = await startServing(t, join(dir, 'fresh'))
   const into = await ctl(
     ...['snapshot', 'restore', file],
     ...[`--data-dir=${join(dir, 'fresh')}`, `--control-port=${fresh.control}`],
@@ -75,10 +75,10 @@ test('restoring into a running cluster previews the loss and requires the cluste
 })
 
 test('--restore-from initializes a new cluster, is ignored by an existing one, and rejects an invalid file', async (t) => {
-  const dir = folder(t)
+  const dir = tempDir(t)
   const [backups, data] = [join(dir, 'saves'), join(dir, 'data')]
   mkdirSync(backups)
-  const before = await answering(t, join(dir, 'from'), `--backup-dir=${join(dir, 'nowhere')}`)
+  const before = await startServing(t, join(dir, 'from'), `--backup-dir=${join(dir, 'nowhere')}`)
   for (const port of [7001, 7002, 7003]) await before.get(announce(port))
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${before.control}`]
   while (
@@ -86,17 +86,17 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
   );
   before.child.kill('SIGTERM')
   await before.ended
-  const from = await answering(t, join(dir, 'from'), `--backup-dir=${backups}`)
+  const from = await startServing(t, join(dir, 'from'), `--backup-dir=${backups}`)
   while (!readdirSync(backups).some((name) => /^\d{8}T\d{6}Z-r0.skep$/.test(name))) await wait(20)
   const file = join(backups, readdirSync(backups)[0]!)
   while (!/^skep_backup_bytes [1-9]/m.test((await from.get('/metrics')).text));
 
-  const to = await answering(t, data, `--restore-from=${file}`)
+  const to = await startServing(t, data, `--restore-from=${file}`)
   assert.match((await to.get(announce(7004))).text, /8:completei4e/)
   to.child.kill('SIGTERM')
   await to.ended
-  const again = await answering(t, data, `--restore-from=${file}`)
-  await again.line(/ignoring --restore-from .*: this data directory already belongs to a cluster/)
+  const again = await startServing(t, data, `--restore-from=${file}`)
+  await again.waitForLog(/ignoring --restore-from .*: this data directory already belongs to a cluster/)
   assert.match((await again.get(announce(7005))).text, /8:completei5e/)
   writeFileSync(file, 'no table')
   const refused = skep(t, ['tracker', ...LOCAL, `--data-dir=${join(dir, 'none')}`, `--restore-from=${file}`])
@@ -125,7 +125,7 @@ function tableWith(peers: number): Store {
 
 /** Starts three replicas that can be killed and restarted. */
 async function three(t: TestContext, ...all: string[]) {
-  const dir = folder(t)
+  const dir = tempDir(t)
   const port = await freePortSeries()
   const key = join(dir, 'key')
   writeFileSync(key, KEY, { mode: 0o600 })
@@ -139,7 +139,7 @@ async function three(t: TestContext, ...all: string[]) {
       '--allow-faults',
     ]
     const more = [...all, ...own, ...cluster, `--network-key-file=${key}`]
-    const running = await answering(t, join(dir, `r${i}`), ...more)
+    const running = await startServing(t, join(dir, `r${i}`), ...more)
     const client = clusterClient(`http://127.0.0.1:${running.control}`, [controlToken(KEY)])
     const kill = async (): Promise<void> => {
       running.child.kill('SIGKILL')
@@ -170,8 +170,8 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
 }, async (t) => {
   const { start, replicas } = await three(t)
   const table = tableWith(20_000)
-  const sheets = [...restoreChunksOf(table)].map((sheet) => new Uint8Array(sheet.buffer))
-  assert.ok(sheets.length > 1)
+  const chunks = [...restoreChunksOf(table)].map((chunk) => new Uint8Array(chunk.buffer))
+  assert.ok(chunks.length > 1)
   const first = await leaderOf(replicas)
   for (const port of [7001, 7002]) await first.get(announce(port))
   const replaceClusterId = (await first.client.status({})).raft!.clusterId
@@ -182,12 +182,12 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   const indexBefore = (await first.client.status({})).raft!.appliedIndex
   const cut = first.client.restoreSwarms(
     (async function* () {
-      for (const sheet of sheets.slice(0, -1)) yield { replaceClusterId, chunk: sheet }
+      for (const chunk of chunks.slice(0, -1)) yield { replaceClusterId, chunk }
       // Wait until the chunks sent so far are applied, then kill the leader before the restore completes.
-      while ((await first.client.status({})).raft!.appliedIndex < indexBefore + BigInt(sheets.length - 1))
+      while ((await first.client.status({})).raft!.appliedIndex < indexBefore + BigInt(chunks.length - 1))
         await wait(20)
       await first.kill()
-      yield { replaceClusterId, chunk: sheets.at(-1)! }
+      yield { replaceClusterId, chunk: chunks.at(-1)! }
     })(),
   )
   await assert.rejects(cut)
@@ -206,8 +206,8 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   await second.client.injectFault({ member: `r${other.i}`, delayMs: 30, durationMs: 60_000 })
   const response = await second.client.restoreSwarms(
     (async function* () {
-      for (const sheet of sheets) yield { replaceClusterId, chunk: sheet }
-      yield { replaceClusterId, chunkCount: sheets.length }
+      for (const chunk of chunks) yield { replaceClusterId, chunk }
+      yield { replaceClusterId, chunkCount: chunks.length }
     })(),
   )
   assert.deepEqual([response.torrents, response.peers], [100n, 20_000n])
@@ -227,8 +227,8 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
 test('with --restore-from, all initial members form one cluster that holds the loaded table', {
   timeout: 300_000,
 }, async (t) => {
-  const dir = folder(t)
-  const from = await answering(t, join(dir, 'from'))
+  const dir = tempDir(t)
+  const from = await startServing(t, join(dir, 'from'))
   for (const port of [7001, 7002]) await from.get(announce(port))
   const file = join(dir, 'table.skep')
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${from.control}`]

@@ -11,7 +11,7 @@ import { test } from 'node:test'
 import { connect } from 'node:tls'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import { WebSocket } from 'ws'
-import { announce, folder, LOCAL, skep } from './process.case.ts'
+import { announce, tempDir, LOCAL, skep } from './process.case.ts'
 
 const ROUNDS = 50
 const authority = createCertificateAuthority('Test', 2)
@@ -29,14 +29,14 @@ function renew(path: string, n: number): void {
 }
 
 test(`${ROUNDS} certificate renewals under load cause no failed requests or closed connections`, async (t) => {
-  const home = folder(t)
-  const path = join(home, 'tls')
+  const dataDir = tempDir(t)
+  const path = join(dataDir, 'tls')
   renew(path, 0)
   const replica = skep(t, [
-    ...['tracker', ...LOCAL, `--data-dir=${home}`, '--allow-private-ips=on'],
+    ...['tracker', ...LOCAL, `--data-dir=${dataDir}`, '--allow-private-ips=on'],
     ...[`--tls-cert=${path}.cert`, `--tls-key=${path}.key`, '--tls=required'],
   ])
-  const port = Number((await replica.line(/answering/)).http)
+  const port = Number((await replica.waitForLog(/answering/)).http)
   const target = { host: '127.0.0.1', port, ca }
   const done = { fresh: 0, kept: 0, http2: 0, webSocket: 0 }
   let stopped = false
@@ -52,8 +52,8 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
       }).once('error', reject)
     })
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
-  const kept = new Set<unknown>()
-  agent.on('free', (socket) => kept.add(socket))
+  const keepAliveSockets = new Set<unknown>()
+  agent.on('free', (socket) => keepAliveSockets.add(socket))
 
   const session = connectHttp2(`https://127.0.0.1:${port}`, { ca })
   const byHttp2 = async (n: number): Promise<void> => {
@@ -96,7 +96,7 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
     stopped = true
   }
   await Promise.all([replace(), load])
-  assert.equal(kept.size, 1, 'the keep-alive connection must stay open')
+  assert.equal(keepAliveSockets.size, 1, 'the keep-alive connection must stay open')
   t.diagnostic(`${ROUNDS} certificates, 0 failed of ${JSON.stringify(done)}`)
   agent.destroy()
   session.destroy()

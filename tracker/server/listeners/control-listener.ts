@@ -146,12 +146,12 @@ class ControlListener implements ControlledReplica {
 
   /** Records an attempted change in the audit log. */
   audit(record: AuditRecord): void {
-    const { who: description, from, what, outcome } = record
+    const { who: description, from, what: label, outcome } = record
     this.log.info({ audit: true, ...record }, 'control API request')
     const result = outcome === 'done' ? '' : `: ${outcome}`
     // Do not replicate denied attempts: an unauthorized caller must not cause disk writes on every replica.
     this.runningMember?.replica.note(
-      `${description} from ${from}: ${what}${result}`,
+      `${description} from ${from}: ${label}${result}`,
       outcome !== 'permission_denied',
     )
   }

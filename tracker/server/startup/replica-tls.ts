@@ -113,7 +113,7 @@ function chainsTo(
     next !== undefined &&
     chainsTo(
       next,
-      intermediates.filter((one) => one !== next),
+      intermediates.filter((item) => item !== next),
       authorities,
     )
   )

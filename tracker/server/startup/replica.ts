@@ -90,7 +90,7 @@ export async function run(options: RunOptions, existingBase: BaseServices | null
     const shared = { talkers, store: replica.store, buffers: replica.store, control: buffer, hosts, version }
 
     // UDP workers respond from the table. Requests that change it wait for their commit.
-    const xdp = options.xdp?.take() ?? null
+    const xdp = options.xdp?.takeAttachment() ?? null
     const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, workers), useDgram, xdp })
     stops.push(() => udp.stop())
 

@@ -9,7 +9,7 @@ import { after, test } from 'node:test'
 import { SKEP } from '@skep/testing/harness/skep.ts'
 import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { TEST_ADDRESSES, openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
-import { folder, LOCAL, skep } from '../launcher/process.case.ts'
+import { tempDir, LOCAL, skep } from '../launcher/process.case.ts'
 
 const UNPRIVILEGED_UID = 65534
 const PORT = 6969
@@ -41,7 +41,7 @@ for (const [description, uid] of [
   test(`AF_XDP as ${description}: no thread keeps the capabilities, and kill -9 detaches the program`, {
     skip: atServer === undefined ? reason : !mayRun(uid) && 'readable-checkout: other users may not read it',
   }, async (t) => {
-    const dataDir = folder(t)
+    const dataDir = tempDir(t)
     chownSync(dataDir, uid, uid)
     const networks = join(dataDir, 'networks')
     writeFileSync(networks, `${TEST_ADDRESSES.othersNetwork}\n`)
@@ -65,9 +65,9 @@ for (const [description, uid] of [
             ),
           ),
     )
-    const { msg } = await running.line(/udp-engine xdp|^answering/)
+    const { msg } = await running.waitForLog(/udp-engine xdp|^answering/)
     assert.match(msg, /bypass this machine's firewall/, running.text())
-    await running.line(/^answering/)
+    await running.waitForLog(/^answering/)
     assert.ok(attached())
     const { pid } = running.child
     for (const task of readdirSync(`/proc/${pid}/task`)) {

@@ -21,7 +21,7 @@ export class XdpSetup {
    * Returns the attachment on the first call and null afterwards. Its sockets close with the workers, and
    * reopening them would need the dropped capabilities.
    */
-  take(): XdpAttachment | null {
+  takeAttachment(): XdpAttachment | null {
     const { attachment } = this
     this.attachment = null
     if (attachment !== null)

@@ -16,7 +16,7 @@ import { Store } from '../../swarm/table/store.ts'
 import { createPeerTotals } from './table-scan.ts'
 import { ID_KEY_MAX_AGE_MS, isIdKeyExpired, readyGraceMsOf } from './tick.ts'
 
-function world() {
+function setUp() {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
   const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
@@ -42,18 +42,18 @@ const config = (
 
 test('a replica stays ready through an election, but becomes unready sooner when partitioned', () => {
   const self = { self: true, msSinceContact: null }
-  const heard = (...ago: (number | null)[]) => [
+  const membersSeen = (...ago: (number | null)[]) => [
     self,
     ...ago.map((msSinceContact) => ({ self: false, msSinceContact })),
   ]
-  assert.equal(readyGraceMsOf(heard(9000, 400), 1000), 10_000)
-  assert.equal(readyGraceMsOf(heard(4000, null), 1000), 3000)
-  assert.equal(readyGraceMsOf(heard(4000, 4000), 2000), 10_000, 'a longer heartbeat interval tolerates longer silence')
+  assert.equal(readyGraceMsOf(membersSeen(9000, 400), 1000), 10_000)
+  assert.equal(readyGraceMsOf(membersSeen(4000, null), 1000), 3000)
+  assert.equal(readyGraceMsOf(membersSeen(4000, 4000), 2000), 10_000, 'a longer heartbeat interval tolerates longer silence')
   assert.equal(readyGraceMsOf([self], 1000), 10_000, 'a single replica is never partitioned')
 })
 
 test('the table scan counts seeders, leechers and torrents without a seeder', () => {
-  const { store, log } = world()
+  const { store, log } = setUp()
   for (let torrent = 0; torrent < 300; torrent++)
     for (let peer = 0; peer < 3; peer++) {
       const words = new Int32Array(24)
@@ -69,10 +69,10 @@ test('the table scan counts seeders, leechers and torrents without a seeder', ()
 })
 
 test('warns when the log overrides an explicit option, but not a default', () => {
-  const { store } = world()
+  const { store } = setUp()
   const warningsFor = (environment: Record<string, string>) => {
-    const given = config(environment)
-    return bootstrapWarnings(given.config, given.sources, store)
+    const provided = config(environment)
+    return bootstrapWarnings(provided.config, provided.sources, store)
   }
   assert.deepEqual(warningsFor({}), [])
   assert.match(warningsFor({ SKEP_INTERVAL: '20m' })[0]!, /--interval is 1200, but the cluster setting 1800/)
@@ -99,7 +99,7 @@ test('a small receive buffer produces a warning with a fix', () => {
 })
 
 test('the connection ID key expires after a day of cluster time, and renewal resets its age', () => {
-  const { store, log } = world()
+  const { store, log } = setUp()
   assert.equal(isIdKeyExpired(store), false)
   for (let ms = 0; ms <= ID_KEY_MAX_AGE_MS; ms += MAX_STEP_MS) log.apply(batchEntry(ms, []))
   assert.equal(isIdKeyExpired(store), true)

@@ -308,14 +308,14 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
   if (status.uncleanShutdown)
     warnings.push('unclean shutdown with --fsync interval: the latest changes may be missing')
-  for (const [what, used, capacity] of [
+  for (const [label, used, capacity] of [
     ['torrents', table.torrents, table.torrentsCapacity],
     ['IPv4 peers', table.peers4, table.peers4Capacity],
     ['IPv6 and WebTorrent peers', table.peers6 + table.peersWeb, table.peers6Capacity],
   ] as const)
     if (used > capacity * 0.95)
       warnings.push(
-        `the swarm table is nearly full: ${used} of ${capacity} ${what}; migrate to a cluster with more --memory`,
+        `the swarm table is nearly full: ${used} of ${capacity} ${label}; migrate to a cluster with more --memory`,
       )
   return warnings
 }

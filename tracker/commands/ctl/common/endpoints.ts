@@ -23,12 +23,12 @@ export const portsOf = (status: Pick<StatusResponse, 'udpPort' | 'httpPort' | 'h
  */
 export function memberEndpoints(raft: Membership | undefined, ports: Ports): AnnounceEndpoint[] {
   const { members, memberId } = raft ?? { members: [], memberId: 0n }
-  const own = split(members.find((m) => m.id === memberId)?.address ?? '')
+  const local = split(members.find((m) => m.id === memberId)?.address ?? '')
   const named = [...members].sort((a, b) => (a.name < b.name ? -1 : 1))
   return named.flatMap(({ address }) => {
     const at = split(address)
     if (at === null) return []
-    const offset = own !== null && own.host === at.host ? at.port - own.port : 0
+    const offset = local !== null && local.host === at.host ? at.port - local.port : 0
     return [{ ...ports, host: at.host, udp: ports.udp + offset, http: ports.http + offset }]
   })
 }

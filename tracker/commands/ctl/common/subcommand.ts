@@ -3,7 +3,7 @@
 
 import { Code, ConnectError } from '@connectrpc/connect'
 import type { Command } from '@skep/cli/command.ts'
-import { complain } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import {
   controlToken,
@@ -69,7 +69,7 @@ export async function runSubcommand(
   const keyPath = networkKeyPath(config.dataDir, config.networkKeyFile)
   const tokenSource = tokenSourceOf(options.tokenFile as string | undefined, io.environment)
   const print = (text: string): void => io.out(text.endsWith('\n') ? text : `${text}\n`)
-  const note = (text: string): void => complain(text, io.err)
+  const note = (text: string): void => printErrorLines(text, io.err)
   try {
     const tokens =
       tokenSource === null
@@ -99,7 +99,7 @@ async function tokensOf(path: string, optional: boolean): Promise<readonly strin
  * the token was given directly.
  */
 function reportError(error: unknown, url: string, keyPath: string | null, io: CtlIo): number {
-  const printError = (text: string): void => complain(text, io.err)
+  const printError = (text: string): void => printErrorLines(text, io.err)
   if (error instanceof NetworkKeyError) {
     printError(
       `${error.message}. Set --data-dir to the replica's data directory, or --network-key-file to its key.`,

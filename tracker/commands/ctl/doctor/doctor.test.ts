@@ -43,9 +43,9 @@ test('an authentication failure is reported as a key problem, not as an unreacha
   )
   assert.match(locked.message, /127\.0\.0\.1 port 8169 rejected the token/)
   assert.match(locked.fix, /--network-key-file/)
-  const gone = unreachableFinding(at, new ConnectError('connection refused', Code.Unavailable))
-  assert.match(gone.message, /no response from the control API/)
-  assert.match(gone.fix, /--control-port/)
+  const unreachable = unreachableFinding(at, new ConnectError('connection refused', Code.Unavailable))
+  assert.match(unreachable.message, /no response from the control API/)
+  assert.match(unreachable.fix, /--control-port/)
 })
 
 test('checks connection tracking, MTU, clock source and disk sync time', () => {

@@ -14,7 +14,7 @@ import { ADDRESS_WORDS, Inbox, ROUTE_WORDS } from '../socket/slots.ts'
 import { ANNOUNCE, EVENT_STOPPED } from '../protocol/constants.ts'
 
 const BATCH = 128
-const times = <T>(length: number, one: (i: number) => T): T[] => Array.from({ length }, (_, i) => one(i))
+const times = <T>(length: number, item: (i: number) => T): T[] => Array.from({ length }, (_, i) => item(i))
 
 function setUp(family: 4 | 6, changesPerSecond = 1000) {
   const store = new Store(allocate(limitsFor(1 << 20, false), true))
@@ -64,11 +64,11 @@ for (const family of [4, 6] as const) {
   const address = (a: number, network: number, host = 1): string =>
     family === 4 ? `${a}.${network >> 8}.${network & 255}.${host}` : `20${a}:1:${network}:${host}::1`
 
-  for (const [what, flood] of [
+  for (const [label, flood] of [
     ['a few addresses', times(100, (i) => address(20, i % 10))],
     ['one network', times(100, (i) => address(20, 0, i))],
   ] as const)
-    test(`defers a flood from ${what} behind other clients and drops nothing while it fits (IPv${family})`, () => {
+    test(`defers a flood from ${label} behind other clients and drops nothing while it fits (IPv${family})`, () => {
       const { turn: iterate, rest: drainBacklog, counts } = setUp(family)
       const served = iterate(flood)
       const honest = times(28, (i) => address(10, i))

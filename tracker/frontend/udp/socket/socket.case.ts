@@ -214,15 +214,15 @@ export function socketCases(name: string, traits: SocketTraits): void {
     c.sendRaw(badId)
     c.sendRaw(new Uint8Array(1400).fill(0xff))
     assert.ok(await c.silence(), 'invalid datagrams get no response')
-    const wrong = async (bytes: Uint8Array, pattern: RegExp) => {
+    const expectError = async (bytes: Uint8Array, pattern: RegExp) => {
       const response = await c.ask(bytes, 77)
       assert.match(response.kind === 'error' ? response.message : response.kind, pattern)
     }
-    await wrong(good.subarray(0, ANNOUNCE_BYTES - 1), /truncated/)
-    await wrong(good.subarray(0, 16), /truncated/)
+    await expectError(good.subarray(0, ANNOUNCE_BYTES - 1), /truncated/)
+    await expectError(good.subarray(0, 16), /truncated/)
     const action = good.slice()
     action[11] = 9
-    await wrong(action, /unknown action/)
+    await expectError(action, /unknown action/)
     const other = await client(w, server, second)
     other.connectionId = c.connectionId
     other.sendRaw(other.announceBytes({ infoHash }, 5))
@@ -252,17 +252,17 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: without a leader, serves connects and queues other requests until there is one`, async () => {
     const w = await setUp(traits, [server], { limits: { waiting: 8, requestTimeoutMs: 60_000 } })
     const c = await client(w)
-    const late = await UdpClient.open(server, w.workers.ports.udp)
-    w.clients.push(late)
+    const lateClient = await UdpClient.open(server, w.workers.ports.udp)
+    w.clients.push(lateClient)
     w.replica.control.setState(WAITING)
     const order: string[] = []
-    const note = <T>(what: string, p: Promise<T>): Promise<T> =>
+    const note = <T>(label: string, p: Promise<T>): Promise<T> =>
       p.then((value) => {
-        order.push(what)
+        order.push(label)
         return value
       })
     const scrape = note('scrape', c.scrape([hash20(7)]))
-    await note('connect', late.connect())
+    await note('connect', lateClient.connect())
     c.sendRaw(new Uint8Array(40)) // not a request, so not queued
     while (w.workers.counters().waited < 1) await new Promise(setImmediate)
     for (let i = 0; i < 10; i++) c.sendRaw(c.announceBytes({ infoHash: hash20(7), port: 3000 + i }, 500 + i))

@@ -43,8 +43,8 @@ function frameOf(d: Datagram, macs = [...OUR_MAC, ...CLIENT_MAC]): number[] {
   const length = d.body.length + 8
   const pseudo = [...addresses, ...two(0), ...two(17), ...two(length)]
   const udp = [...two(d.sourcePort), ...two(d.destinationPort), ...two(length), 0, 0, ...d.body]
-  const right = ~onesSum([...pseudo, ...udp]) & 0xffff || 0xffff
-  const checksum = { none: 0, unfinished: onesSum(pseudo), wrong: right ^ 0x1001, right }[
+  const correct = ~onesSum([...pseudo, ...udp]) & 0xffff || 0xffff
+  const checksum = { none: 0, unfinished: onesSum(pseudo), wrong: correct ^ 0x1001, right: correct }[
     d.checksum ?? 'right'
   ]
   udp.splice(6, 2, ...two(checksum))
@@ -142,14 +142,14 @@ test('a link-layer header keeps its number until it is evicted, which invalidate
   assert.notEqual(first, links.number(1, 2, 4, 0))
   assert.equal(links.number(1, 2, 3, 0), first)
   assert.equal(links.word(links.at(first) + 2), 3)
-  let gone = false
+  let evicted = false
   for (let i = 0; i < 50_000; i++) {
     const number = links.number(i, 5, 6, 7)
     assert.ok(number >= 0 && number <= 0xffff)
     assert.equal(links.word(links.at(number)), i)
     const at = links.at(first)
-    gone ||= at < 0
-    assert.ok(at < 0 || links.word(at + 2) === 3 || gone)
+    evicted ||= at < 0
+    assert.ok(at < 0 || links.word(at + 2) === 3 || evicted)
   }
-  assert.ok(gone)
+  assert.ok(evicted)
 })

@@ -6,17 +6,17 @@ import type { OpenXdpQueues, XdpAssignment } from './assignment.ts'
 
 export function openQueues({ attachment, queues }: XdpAssignment, limits: XdpLimits): OpenXdpQueues {
   const opened: XdpQueue[] = []
-  let fault = ''
+  let lastError = ''
   for (const queue of queues)
     try {
       opened.push(new XdpQueue(attachment, queue, limits))
     } catch (error) {
-      fault = `queue ${queue} of ${attachment.interface}: ${(error as Error).message}`
+      lastError = `queue ${queue} of ${attachment.interface}: ${(error as Error).message}`
     }
   return {
     sockets: opened.flatMap(({ virtualSockets }) => virtualSockets),
     polled: opened.map(({ virtualSockets }) => virtualSockets[0]),
     queues: opened.length,
-    error: fault,
+    error: lastError,
   }
 }

@@ -149,13 +149,13 @@ export function redirectProgram(
   mac: string,
   { map, addresses, denied, drops }: Maps,
 ): Uint8Array {
-  const own = new DataView(Uint8Array.from(mac.split(':'), (byte) => Number.parseInt(byte, 16)).buffer)
+  const macBytes = new DataView(Uint8Array.from(mac.split(':'), (byte) => Number.parseInt(byte, 16)).buffer)
   const wanted = ((port & 0xff) << 8) | (port >>> 8)
   const a = new Assembler()
   a.copy(CONTEXT, R1).load(WORD, R2, CONTEXT, DATA).load(WORD, END, CONTEXT, DATA_END)
   a.jumpIfPastEnd(R2, MIN_FRAME_BYTES, 'pass')
-  a.load(WORD, R4, R2, 0).jumpIf(UNEQUAL, R4, own.getInt32(0, true), 'pass')
-  a.load(HALF, R4, R2, 4).jumpIf(UNEQUAL, R4, own.getUint16(4, true), 'pass')
+  a.load(WORD, R4, R2, 0).jumpIf(UNEQUAL, R4, macBytes.getInt32(0, true), 'pass')
+  a.load(HALF, R4, R2, 4).jumpIf(UNEQUAL, R4, macBytes.getUint16(4, true), 'pass')
   a.load(HALF, TYPE, R2, 12).copy(PACKET, R2).add(PACKET, 14)
   for (const tag of TAGS) a.jumpIf(EQUAL, TYPE, tag, 'tagged')
   a.jump('untagged').name('tagged').load(HALF, TYPE, R2, 16).add(PACKET, 4).name('untagged')

@@ -61,7 +61,7 @@ export function noteSignalFrom(peer: WebPeer, from: string, nowMs: number): void
  * crossed, each client would discard a different connection as a duplicate and both would be lost.
  */
 export const hasRecentSignalFrom = (peer: WebPeer, from: string, nowMs: number): boolean =>
-  peer.recentSignals.some((one) => one.from === from && nowMs - one.atMs < PARTNER_TTL_MS)
+  peer.recentSignals.some((item) => item.from === from && nowMs - item.atMs < PARTNER_TTL_MS)
 
 export class PeerRegistry {
   private readonly all = new Map<string, WebPeer>()
