@@ -6,12 +6,13 @@
 // - `POST /begin` resets the statistics, and `GET /report` returns them.
 
 import { timingSafeEqual } from 'node:crypto'
-import type { IncomingMessage } from 'node:http'
-import type { Socket } from 'node:net'
+import { once } from 'node:events'
+import { createServer, type IncomingMessage, type ServerResponse, STATUS_CODES } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import type { Duplex } from 'node:stream'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { TargetError } from '../generator/target.ts'
 import { MAX_RECORDS, RECORD_BYTES } from '../k6/records.ts'
-import { type Head, type Refusal, type Refuse, type Reply, type Route, serveHttp } from './http.ts'
 import { encodeJobResult, type Job, type JobRequest, readJobRequest } from './job.ts'
 import { Load, type LoadSettings } from './load.ts'
 
@@ -20,6 +21,7 @@ const MAX_LOADS = 16
 /** Maximum number of pending records per WebSocket. */
 const MAX_PENDING_RECORDS = 4 * MAX_RECORDS
 const MAX_MESSAGE_BYTES = MAX_RECORDS * RECORD_BYTES
+const MAX_CONNECTIONS = 20_000
 /** WebSocket close codes (RFC 6455, section 7.4.1). */
 const [GOING_AWAY, POLICY] = [1001, 1008]
 
@@ -49,14 +51,36 @@ export async function openBridge(port: number, token: string, settings: LoadSett
     perMessageDeflate: false,
     maxPayload: MAX_MESSAGE_BYTES,
   })
-  const server = await serveHttp(port, MAX_MESSAGE_BYTES, (head) => routeOf(head, token, loadOf, webSockets))
+  // Virtual users may pause for a whole announce interval, so idle connections are never closed.
+  const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
+    serveRequest(request, response, token, loadOf).catch((error: Error) => {
+      response.writeHead(statusOf(error), { 'content-type': 'text/plain' }).end(`${error.message}\n`)
+    })
+  })
+  server.on('upgrade', (request: IncomingMessage, socket: Duplex, rest: Buffer) => {
+    socket.on('error', () => {})
+    loadForUpgrade(request, token, loadOf).then(
+      (load) =>
+        webSockets.handleUpgrade(request, socket, rest, (webSocket) => serveWebSocket(webSocket, load)),
+      (error: Error) => {
+        const head = `HTTP/1.1 ${statusOf(error)} ${STATUS_CODES[statusOf(error)]}\r\nconnection: close`
+        socket.end(`${head}\r\n\r\n${error.message}\n`, () => socket.destroy())
+      },
+    )
+  })
+  server.maxConnections = MAX_CONNECTIONS
+  await once(server.listen(port, '127.0.0.1'), 'listening')
   return {
-    port: server.port,
+    port: (server.address() as AddressInfo).port,
     loads: () => open,
     async close() {
       for (const load of open) load.close()
-      for (const webSocket of webSockets.clients) webSocket.close(GOING_AWAY)
+      for (const webSocket of webSockets.clients) {
+        webSocket.close(GOING_AWAY)
+        webSocket.terminate()
+      }
       server.close()
+      server.closeAllConnections()
     },
   }
 }
@@ -65,72 +89,81 @@ export async function openBridge(port: number, token: string, settings: LoadSett
 type LoadTarget = { readonly to: string; readonly crowd: number }
 type LoadOf = (target: LoadTarget) => Promise<Load>
 
-function routeOf(head: Head, token: string, loadOf: LoadOf, webSockets: WebSocketServer): Route {
-  const refusal = checkAccess(head, token)
-  if (refusal !== undefined) return { refusal }
-  const { pathname, searchParams } = new URL(head.url, 'http://bridge')
-  const target = { to: searchParams.get('to') ?? '', crowd: Number(searchParams.get('crowd') ?? 0) }
-  switch (`${head.method} ${pathname}`) {
-    case 'POST /batch':
-      return { answer: batches(target, loadOf) }
-    case 'POST /begin':
-    case 'GET /report':
-      return {
-        answer: (_, reply, refuse) => {
-          loadOf(target).then(
-            (load) => {
-              if (pathname === '/begin') load.begin()
-              reply('application/json', Buffer.from(JSON.stringify(load.report())))
-            },
-            (error: Error) => refuse(...errorResponse(error)),
-          )
-        },
-      }
-    case 'GET /talk':
-      return { upgrade: (socket, refuse) => void accept(webSockets, head, socket, loadOf(target), refuse) }
-    default:
-      return {
-        refusal: [404, 'there is POST /batch, POST /begin, GET /report and a WebSocket at /talk'],
-      }
+/** A rejected request, with its HTTP status. */
+class RequestError extends Error {
+  readonly status: number
+
+  constructor(status: number, message: string) {
+    super(message)
+    this.status = status
   }
 }
 
-/** Returns the status and message with which to reject a request, or undefined if it is authorized. */
-function checkAccess({ headers }: Head, token: string): Refusal | undefined {
-  if (headers.origin !== undefined) return [403, 'browsers have no business here']
+const statusOf = (error: Error): number =>
+  error instanceof RequestError ? error.status : error instanceof TargetError ? 400 : 500
+
+const notFound = (): RequestError =>
+  new RequestError(404, 'not found: use POST /batch, POST /begin, GET /report or a WebSocket at /talk')
+
+/** Returns a request's method and path, and its target. Throws a RequestError if it is not authorized. */
+function authorize(
+  { method, url = '', headers }: IncomingMessage,
+  token: string,
+): { route: string; target: LoadTarget } {
+  if (headers.origin !== undefined) throw new RequestError(403, 'browsers may not use the bridge')
   const presented = Buffer.from(headers.authorization ?? '')
   const expected = Buffer.from(`Bearer ${token}`)
   if (presented.length !== expected.length || !timingSafeEqual(presented, expected))
-    return [401, 'the token is missing or wrong: it is in the address that the bridge printed']
-  return undefined
+    throw new RequestError(401, 'the token is missing or invalid: use the address that the bridge printed')
+  const { pathname, searchParams } = new URL(url, 'http://bridge')
+  const target = { to: searchParams.get('to') ?? '', crowd: Number(searchParams.get('crowd') ?? 0) }
+  return { route: `${method} ${pathname}`, target }
 }
 
-const errorResponse = (error: Error): Refusal => [error instanceof TargetError ? 400 : 500, error.message]
-
-/** Returns the handler of `POST /batch`. It responds once all records of the message have completed. */
-function batches(target: LoadTarget, loadOf: LoadOf): Extract<Route, { answer: unknown }>['answer'] {
-  let known: Load | undefined
-  const submit = (load: Load, requests: readonly JobRequest[], reply: Reply): void => {
+async function serveRequest(
+  request: IncomingMessage,
+  response: ServerResponse,
+  token: string,
+  loadOf: LoadOf,
+): Promise<void> {
+  const { route, target } = authorize(request, token)
+  const send = (type: string, body: Uint8Array): void =>
+    void response.writeHead(200, { 'content-type': type, 'content-length': body.length }).end(body)
+  if (route === 'POST /batch') {
+    const requests = parseRequests(await readBody(request))
+    if (typeof requests === 'string') throw new RequestError(400, requests)
     const results: Uint8Array[] = []
+    const load = await loadOf(target)
     load.ask(requests, (job) => {
-      results.push(encodeJobResult(job))
-      if (results.length === requests.length)
-        reply('application/octet-stream', results.length === 1 ? results[0]! : Buffer.concat(results))
+      if (results.push(encodeJobResult(job)) === requests.length)
+        send('application/octet-stream', Buffer.concat(results))
     })
-  }
-  return (body, reply, refuse) => {
-    const requests = parseRequests(body)
-    if (typeof requests === 'string') return refuse(400, requests)
-    if (known !== undefined) return submit(known, requests, reply)
-    loadOf(target).then(
-      (load) => {
-        known = load
-        submit(load, requests, reply)
-      },
-      (error: Error) => refuse(...errorResponse(error)),
-    )
-  }
+  } else if (route === 'POST /begin' || route === 'GET /report') {
+    const load = await loadOf(target)
+    if (route === 'POST /begin') load.begin()
+    send('application/json', Buffer.from(JSON.stringify(load.report())))
+  } else throw notFound()
 }
+
+/** Returns the load that a WebSocket upgrade request names. */
+async function loadForUpgrade(request: IncomingMessage, token: string, loadOf: LoadOf): Promise<Load> {
+  const { route, target } = authorize(request, token)
+  if (route !== 'GET /talk') throw notFound()
+  return await loadOf(target)
+}
+
+/** Reads the request body. Rejects if it exceeds MAX_MESSAGE_BYTES, and discards the remainder. */
+const readBody = (request: IncomingMessage): Promise<Buffer> =>
+  new Promise((resolve, reject) => {
+    const chunks: Buffer[] = []
+    let bytes = 0
+    request.on('data', (chunk: Buffer) => {
+      bytes += chunk.length
+      if (bytes <= MAX_MESSAGE_BYTES) chunks.push(chunk)
+      else reject(new RequestError(413, `a message may have at most ${MAX_MESSAGE_BYTES} bytes`))
+    })
+    request.on('end', () => resolve(Buffer.concat(chunks)))
+  })
 
 /** Parses the records of a message. Returns an error message if it is malformed. */
 function parseRequests(message: Buffer): JobRequest[] | string {
@@ -146,28 +179,6 @@ function parseRequests(message: Buffer): JobRequest[] | string {
     requests.push(submit)
   }
   return requests
-}
-
-/**
- * Completes the WebSocket handshake once the load is open. The client sends nothing before then (RFC 6455,
- * section 4.1).
- */
-async function accept(
-  webSockets: WebSocketServer,
-  head: Head,
-  socket: Socket,
-  load: Promise<Load>,
-  refuse: Refuse,
-): Promise<void> {
-  try {
-    const known = await load
-    // `handleUpgrade` reads only the method, URL and headers of the request.
-    webSockets.handleUpgrade(head as unknown as IncomingMessage, socket, Buffer.alloc(0), (webSocket) =>
-      serveWebSocket(webSocket, known),
-    )
-  } catch (error) {
-    refuse(...errorResponse(error as Error))
-  }
 }
 
 /** Serves a WebSocket. Results from one event loop iteration are sent in one message. */
