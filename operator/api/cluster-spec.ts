@@ -510,7 +510,7 @@ const SPEC_FIELDS = v.object({
   xdp: assumed(
     XDP,
     {},
-    "Serve UDP announces with AF_XDP for higher throughput per core. This traffic bypasses the node's " +
+    "Serve UDP announces with AF_XDP (experimental) for higher throughput per core. This traffic bypasses the node's " +
       'firewall, connection tracking and NetworkPolicies.',
   ),
   multicast: defaulted(

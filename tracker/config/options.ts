@@ -84,7 +84,8 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'addresses',
     type: PORT,
     default: 8167,
-    description: 'Dedicated TCP port for the /livez and /readyz probes. Skipped if the default port is in use.',
+    description:
+      'Dedicated TCP port for the /livez and /readyz probes. Skipped if the default port is in use.',
   },
   proxiedUdpHost: {
     flag: 'proxied-udp-host',
@@ -121,7 +122,8 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'cluster',
     type: bytes(16 * MIB, 1024 * GIB),
     default: 512 * MIB,
-    description: 'Maximum size of the swarm table, fixed at bootstrap. Memory is used only as the table fills.',
+    description:
+      'Maximum size of the swarm table, fixed at bootstrap. Memory is used only as the table fills.',
   },
   peerDetails: {
     flag: 'peer-details',
@@ -240,7 +242,7 @@ export const OPTIONS: Options<ConfigKey> = {
     type: choice('auto', 'mmsg', 'dgram', 'xdp'),
     default: 'auto',
     description:
-      "UDP implementation: mmsg uses recvmmsg batches on Linux, dgram uses Node's sockets, and xdp uses AF_XDP on --udp-interface. xdp has the highest throughput per core, but announces bypass the host's firewall.",
+      "UDP implementation: mmsg uses recvmmsg batches on Linux, dgram uses Node's sockets, and xdp (experimental) uses AF_XDP on --udp-interface. xdp has the highest throughput per core, but announces bypass the host's firewall.",
   },
   udpInterface: {
     flag: 'udp-interface',
@@ -323,7 +325,7 @@ export const OPTIONS: Options<ConfigKey> = {
     type: choice('nobody', 'passkey', 'anyone'),
     default: 'passkey',
     description:
-      'Which agents may use this replica as a relay for remote control (skep agent --relay): nobody, those with a passkey or client key, or anyone.',
+      'Which agents may use this replica as a relay for remote control (experimental; skep agent --relay): nobody, those with a passkey or client key, or anyone.',
   },
   tlsCert: {
     flag: 'tls-cert',
@@ -354,7 +356,8 @@ export const OPTIONS: Options<ConfigKey> = {
     group: 'tls',
     type: SWITCH,
     default: false,
-    description: 'Send the HSTS header, so that browsers use only HTTPS for six months. This is hard to undo.',
+    description:
+      'Send the HSTS header, so that browsers use only HTTPS for six months. This is hard to undo.',
   },
   logLevel: {
     flag: 'log-level',

@@ -360,8 +360,8 @@ spec:
                   type: boolean
                   default: false
                 xdp:
-                  description: Serve UDP announces with AF_XDP for higher throughput per core. This traffic bypasses the node's
-                    firewall, connection tracking and NetworkPolicies.
+                  description: Serve UDP announces with AF_XDP (experimental) for higher throughput per core. This traffic
+                    bypasses the node's firewall, connection tracking and NetworkPolicies.
                   type: object
                   properties:
                     interface:
