@@ -19,7 +19,7 @@ export function Share({ infoHash, name }: { infoHash: string; name: string }) {
   })
   const load = async (passkeys: boolean): Promise<void> => {
     const exported = (await send({ command: 'export', torrent: infoHash, passkeys })) as Exported
-    setExport({ ...exported, passkeys: passkeys })
+    setExport({ ...exported, passkeys })
   }
   const open = async (): Promise<void> => {
     await load(false)

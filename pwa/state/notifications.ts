@@ -55,7 +55,7 @@ export async function requestPermission(): Promise<boolean> {
 async function enableNotifications(): Promise<void> {
   const { publicKey } = (await send({ command: 'push-key' })) as PushKey
   const subscription = await subscribe(await navigator.serviceWorker.ready, publicKey).catch(() => null)
-  if (subscription !== null) await send({ command: 'push', subscription: subscription })
+  if (subscription !== null) await send({ command: 'push', subscription })
   await setMode(subscription === null ? 'page' : 'push')
 }
 

@@ -94,7 +94,7 @@ export async function start(): Promise<void> {
   if (token !== undefined) {
     history.replaceState(null, '', '#/transfers')
     route.value = routeOf('')
-    await pair({ id: 'own', name: '', token: token })
+    await pair({ id: 'own', name: '', token })
     return
   }
   const known = await agents()

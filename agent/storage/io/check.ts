@@ -75,7 +75,7 @@ async function hashRun(options: HashPiecesOptions, first: number, count: number)
   const begin = first * pieceLengthBytes
   const length = Math.min(lengthBytes - begin, count * pieceLengthBytes)
   const hashes = await files
-    .open(begin, length, (parts) => pool.hash({ parts, pieceLengthBytes, kind: kind }))
+    .open(begin, length, (parts) => pool.hash({ parts, pieceLengthBytes, kind }))
     .catch(() => null)
   if (hashes === null && count > 1) {
     // A file is missing or cannot be opened. Retry piece by piece, since other files may be readable.
