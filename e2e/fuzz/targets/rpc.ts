@@ -5,7 +5,7 @@ import { create, fromBinary, fromJsonString, toBinary } from '@bufbuild/protobuf
 import { createValidator } from '@bufbuild/protovalidate'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { MAX_CALL_BYTES } from '@skep/tracker/frontend/http/common/messages.ts'
-import { Http1Exchange, Http1Exchange } from '@skep/tracker/frontend/http/http1-exchange.ts'
+import { Http1Exchange } from '@skep/tracker/frontend/http/http1-exchange.ts'
 import { InvalidPageTokenError, Paginator } from '@skep/tracker/frontend/listing/pages.ts'
 import { rowText, SwarmModel } from '@skep/tracker/frontend/listing/world.case.ts'
 import { AnnounceRequestSchema, ListSwarmsRequestSchema, PublishRequestSchema, ScrapeRequestSchema, WatchSwarmsRequestSchema } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
