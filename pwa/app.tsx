@@ -65,24 +65,24 @@ export function App() {
     <>
       <Header />
       {isSplitView ? (
-        <main class="pair">
-          <div class="scrolls">
+        <main class="split-view">
+          <div class="scroll-area">
             <Transfers isSplitView={current.screen === 'torrent'} />
           </div>
-          <div class="scrolls" key={current.screen === 'torrent' ? current.infoHash : ''}>
-            {current.screen === 'torrent' ? <Screen route={current} /> : <p class="nothing">{messages.value.selectTorrentHint}</p>}
+          <div class="scroll-area" key={current.screen === 'torrent' ? current.infoHash : ''}>
+            {current.screen === 'torrent' ? <Screen route={current} /> : <p class="placeholder">{messages.value.selectTorrentHint}</p>}
           </div>
         </main>
       ) : (
-        <main class="scrolls" key={current.screen === 'cluster' ? `${current.part} ${current.selected}` : current.screen}>
+        <main class="scroll-area" key={current.screen === 'cluster' ? `${current.part} ${current.selected}` : current.screen}>
           <Main route={current} />
         </main>
       )}
       <ToastBar />
       {keptFiles.value && <Lazy load={loadKeptFiles} {...keptFiles.value} />}
-      <nav class="places">
+      <nav class="main-nav">
         {!isPaired ? null : (
-          <a class="floating" data-here={current.screen === 'transfers' && selectedTorrents.value === null} href="#/add/">
+          <a class="floating-action" data-visible={current.screen === 'transfers' && selectedTorrents.value === null} href="#/add/">
             <Icon name="add" /> {messages.value.add}
           </a>
         )}
@@ -146,7 +146,7 @@ function Header() {
           </span>
           <button
             type="button"
-            class="round"
+            class="icon-button"
             aria-pressed={row.alternative}
             aria-label={t.useAlternativeLimits}
             onClick={() => void slowDown(!row.alternative)}
@@ -158,7 +158,7 @@ function Header() {
       {unsetLimits.value && (
         <Lazy load={loadSlowDown} alternative={unsetLimits.value} close={closeLimitsDialog} />
       )}
-      <p class="state" role="status">
+      <p class="connection-state" role="status">
         {linkState.value === 'closed' || staleSince.value !== null ? (
           <>
             {linkState.value === 'closed' ? t.offline : t.connecting}{' '}

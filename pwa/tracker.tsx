@@ -20,7 +20,7 @@ render(
         Skep
       </a>
     </header>
-    <main class="scrolls">
+    <main class="scroll-area">
       <ClusterSignIn />
     </main>
     <ToastBar />

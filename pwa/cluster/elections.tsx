@@ -31,7 +31,7 @@ export function Elections() {
   return (
     <section class="elections" aria-labelledby="elections">
       <h2 id="elections">{t.elections}</h2>
-      <div class="line">
+      <div class="timeline">
         {terms.map((leaderTerm) => (
           <TermBar key={leaderTerm.from} leaderTerm={leaderTerm} from={from} to={to} />
         ))}
@@ -45,8 +45,8 @@ export function Elections() {
           onInput={({ currentTarget }) => setCursorOffset(STEPS - Number(currentTarget.value))}
         />
       </div>
-      <p class="then">{description}</p>
-      <ol class="changes">
+      <p class="timeline-caption">{description}</p>
+      <ol class="election-list">
         {terms
           .slice(-MAX_LISTED_TERMS)
           .reverse()
@@ -68,7 +68,7 @@ function TermBar({ leaderTerm, from, to }: { leaderTerm: LeaderTerm; from: numbe
   const number = instances.value.find(({ name }) => name === leaderTerm.leader)?.number ?? 0
   return (
     <span
-      class={`reign of${number % 4}`}
+      class={`leader-term series${number % 4}`}
       style={{
         left: `${((startMs - from) / (to - from)) * 100}%`,
         width: `${((endMs - startMs) / (to - from)) * 100}%`,

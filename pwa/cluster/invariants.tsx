@@ -13,7 +13,7 @@ export function Invariants() {
   return (
     <section aria-labelledby="promises">
       <h2 id="promises">{t.invariants}</h2>
-      <ul class="promises">
+      <ul class="invariants">
         {INVARIANTS.map((name) => (
           <li key={name} class={verdicts[name]}>
             <Icon name={ICONS[verdicts[name]]} />

@@ -35,7 +35,7 @@ export function Plots() {
           <figcaption>
             <span>{t.plotTitles[line]}</span>
             {instances.value.map(({ name, number: replicaNumber }) => (
-              <span key={name} class={`now of${replicaNumber % 4}`}>
+              <span key={name} class={`legend-item series${replicaNumber % 4}`}>
                 {name} <b>{latest(name, line)}</b>
               </span>
             ))}
@@ -112,12 +112,12 @@ function optionsOf(at: HTMLElement, lines: readonly string[], marks: () => reado
     series: [
       {},
       ...lines.map((each) => ({
-        stroke: color(`--of${each.split('/')[1]}`),
+        stroke: color(`--series${each.split('/')[1]}`),
         width: 2,
         points: { show: false },
       })),
     ],
-    hooks: { drawClear: [(plot) => shade(plot, marks(), color('--mark')())] },
+    hooks: { drawClear: [(plot) => shade(plot, marks(), color('--shading')())] },
   }
 }
 

@@ -22,15 +22,15 @@ export function Replica({ name }: { name: string }) {
   const status = instance?.status ?? null
   return (
     <article class="cluster replica" aria-labelledby="title">
-      <div class="top">
-        <a class="round back" href="#/cluster" aria-label={messages.value.back}>
+      <div class="title-bar">
+        <a class="icon-button back" href="#/cluster" aria-label={messages.value.back}>
           <Icon name="back" />
         </a>
         <h1 id="title">
           <bdi>{name}</bdi>
         </h1>
       </div>
-      <p class="facts" role="status" aria-busy={current === undefined}>
+      <p class="details" role="status" aria-busy={current === undefined}>
         {current === undefined ? messages.value.connecting : t.roles[current.role]}
       </p>
       {[instance?.role === 'stopped' ? '' : (status?.notReady ?? ''), ...(status?.warnings ?? [])]
@@ -45,7 +45,7 @@ export function Replica({ name }: { name: string }) {
           <div class="actions">
             <button
               type="button"
-              class="main"
+              class="primary"
               onClick={() => reportOutcome(call('Start', {}, name), t.started(name))}
             >
               <Icon name="resume" /> {t.start}

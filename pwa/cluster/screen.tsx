@@ -70,7 +70,7 @@ function Replicas() {
   if (instances.value.length === 0) return <div aria-busy="true" />
   return (
     <>
-      <ul class="instances" aria-label={clusterMessages.value.replicas}>
+      <ul class="replica-cards" aria-label={clusterMessages.value.replicas}>
         {instances.value.map((one) => (
           <li key={one.id} class={one.role}>
             <ReplicaCard one={one} />
@@ -90,7 +90,7 @@ function ReplicaCard({ one }: { one: Instance }) {
   return (
     <>
       <h2>
-        <span class="cell">{one.number === 0 ? <Icon name="cluster" /> : one.number}</span>
+        <span class="replica-badge">{one.number === 0 ? <Icon name="cluster" /> : one.number}</span>
         <a href={fragmentOf({ screen: 'cluster', part: 'replicas', selected: name })}>
           <bdi>{name}</bdi>
         </a>

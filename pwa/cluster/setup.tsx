@@ -65,7 +65,7 @@ export function Setup({ name, number }: { name: string; number: number }) {
           </small>
         </label>
       ))}
-      <p class={feedback.isError ? 'problem' : 'facts'} role={feedback.isError ? 'alert' : 'status'}>
+      <p class={feedback.isError ? 'problem' : 'details'} role={feedback.isError ? 'alert' : 'status'}>
         {feedback.text}
       </p>
       <div class="actions">

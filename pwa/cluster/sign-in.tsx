@@ -36,7 +36,7 @@ export function ClusterSignIn() {
       <p id="problem" class="problem" role="alert">
         {tokenRejected.value ? t.invalidToken : ''}
       </p>
-      <button type="submit" class="main">
+      <button type="submit" class="primary">
         {messages.value.connect}
       </button>
     </form>

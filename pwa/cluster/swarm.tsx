@@ -22,8 +22,8 @@ export function Swarm({ infoHash }: { infoHash: string }) {
   const { swarm, peers, total } = seen ?? { swarm: null, peers: [], total: 0 }
   return (
     <article class="cluster swarm" aria-labelledby="title">
-      <div class="top">
-        <a class="round back" href="#/cluster/swarms" aria-label={messages.value.back}>
+      <div class="title-bar">
+        <a class="icon-button back" href="#/cluster/swarms" aria-label={messages.value.back}>
           <Icon name="back" />
         </a>
         <h1 id="title">
@@ -31,7 +31,7 @@ export function Swarm({ infoHash }: { infoHash: string }) {
         </h1>
       </div>
       {problem === '' ? null : <p class="note problem">{problem}</p>}
-      <p class="facts" role="status" aria-busy={seen === null}>
+      <p class="details" role="status" aria-busy={seen === null}>
         {seen === null ? (
           messages.value.connecting
         ) : swarm === null ? (
@@ -68,7 +68,7 @@ function Peer({ peer }: { peer: SwarmPeer }) {
   return (
     <li class="peer">
       <span class="name">{endpoint}</span>
-      <span class="facts">
+      <span class="details">
         <span>{seeder ? t.seeding : t.left(bytes(Number(leftBytes), locale))}</span>
         <span>{t.downloaded(bytes(Number(downloadedBytes), locale))}</span>
         {peerId === '' ? null : <code>{idOf(peerId)}</code>}

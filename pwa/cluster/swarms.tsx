@@ -33,7 +33,7 @@ export function Swarms() {
   }
   return (
     <>
-      <search class="choice">
+      <search class="toolbar">
         <label class="search">
           <Icon name="search" />
           <input
@@ -59,7 +59,7 @@ export function Swarms() {
       </search>
       {problem === '' ? null : <p class="note problem">{problem}</p>}
       {found === null ? (
-        <p class="nothing" aria-busy="true">
+        <p class="placeholder" aria-busy="true">
           {problem === '' ? messages.value.connecting : ''}
         </p>
       ) : (
@@ -117,17 +117,17 @@ function usePage(order: Order, filter: string, pageToken: string) {
 function Page({ found, filtered }: { found: ListedSwarms; filtered: boolean }) {
   const t = clusterMessages.value
   if (found.totalCount === 0)
-    return <p class="nothing">{filtered ? messages.value.noResults : t.noSwarms}</p>
+    return <p class="placeholder">{filtered ? messages.value.noResults : t.noSwarms}</p>
   return (
     <>
-      <p class="facts">{t.swarmCount(number(found.totalCount))}</p>
+      <p class="details">{t.swarmCount(number(found.totalCount))}</p>
       <ul class="rows" aria-label={t.swarms}>
         {found.swarms.map(({ infoHash, seeders, leechers, completed, publication }) => (
           <li key={infoHash}>
             <a class="name" href={fragmentOf({ screen: 'cluster', part: 'swarms', selected: hexOf(infoHash) })}>
               <bdi>{publication?.name ?? hexOf(infoHash)}</bdi>
             </a>
-            <span class="facts">
+            <span class="details">
               {publication ? <span>{bytes(Number(publication.sizeBytes), language.value)}</span> : null}
               <span>{t.seeders(number(seeders))}</span>
               <span>{t.leechers(number(leechers))}</span>

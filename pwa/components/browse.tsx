@@ -46,11 +46,11 @@ export function Browse({ description, name, files, onChange, onError: setError }
           .map((entry) => (
             <li key={entry.name}>
               {entry.folder ? (
-                <button type="button" class="plain" onClick={() => browse(within(entry.name))}>
-                  <Icon name="folder" /> <bdi class={folder.path === '' ? 'whole' : 'name'}>{entry.name}</bdi>
+                <button type="button" class="text-button" onClick={() => browse(within(entry.name))}>
+                  <Icon name="folder" /> <bdi class={folder.path === '' ? 'full-path' : 'name'}>{entry.name}</bdi>
                 </button>
               ) : (
-                <span class="plain">
+                <span class="text-button">
                   <Icon name="file" /> <bdi class="name">{entry.name}</bdi>
                   <small>{bytes(entry.sizeBytes, language.value)}</small>
                 </span>

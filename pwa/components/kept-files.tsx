@@ -19,7 +19,7 @@ export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
       <form method="dialog">
         <h2 id="kept-files">{t.filesKept(keptCount)}</h2>
         {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll the list */}
-        <div class="kept" tabIndex={0}>
+        <div class="kept-files" tabIndex={0}>
           {[...new Set(kept.map(({ reason }) => reason))].map((reason) => (
             <section key={reason}>
               <h3>{t.keptReasons[reason]}</h3>
@@ -37,7 +37,7 @@ export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
           {keptCount > kept.length && <p>{t.moreFiles(keptCount - kept.length)}</p>}
         </div>
         <div class="actions">
-          <button type="submit" class="main" autofocus>
+          <button type="submit" class="primary" autofocus>
             {messages.value.close}
           </button>
         </div>

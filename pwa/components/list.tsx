@@ -10,7 +10,7 @@ const OVERSCAN = 4
 
 type Props = {
   readonly keys: readonly string[]
-  /** Row height in rem. It must match `--row` in the styles. */
+  /** Row height in rem. It must match `--row-height` in the styles. */
   readonly rem: number
   readonly label: string
   readonly row: (key: string) => ComponentChildren
@@ -22,7 +22,7 @@ export function List({ keys, rem, label, row }: Props) {
   const [range, setRange] = useState({ from: 0, to: 20 })
   useLayoutEffect(() => {
     const { current } = list
-    const scroller = current?.closest('.scrolls')
+    const scroller = current?.closest('.scroll-area')
     if (!current || !scroller) return
     scroller.scrollTop = viewState.top
     const update = (): void => {

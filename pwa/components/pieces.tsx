@@ -20,7 +20,7 @@ export function Pieces({ map, progress, label }: Props) {
     const context = current.getContext('2d')!
     const style = getComputedStyle(current)
     const color = (name: string): string => style.getPropertyValue(name)
-    const [have, partialColor, availableColor] = [color('--have'), color('--begun'), color('--seen')]
+    const [have, partialColor, availableColor] = [color('--have'), color('--partial'), color('--available')]
     if (map === undefined) {
       context.fillStyle = have
       context.fillRect(0, 0, width * progress, HEIGHT)

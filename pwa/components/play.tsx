@@ -56,7 +56,7 @@ export function Play({ infoHash, file, path }: Props) {
     <>
       <button
         type="button"
-        class="round"
+        class="icon-button"
         aria-label={`${canPlay ? t.play : lazyMessages.value.save}: ${path}`}
         onClick={() => void open().catch(fail)}
       >
@@ -74,12 +74,12 @@ export function Play({ infoHash, file, path }: Props) {
         <PlayerContent path={path} address={address} progress={share} />
         <form method="dialog" class="actions">
           {address === '' ? null : (
-            <a class="pick" href={address} download={nameOf(path)}>
+            <a class="button-like" href={address} download={nameOf(path)}>
               {lazyMessages.value.save}
             </a>
           )}
           {address === '' || isRelayed ? null : (
-            <a class="pick" href={address} target="_blank" rel="noreferrer">
+            <a class="button-like" href={address} target="_blank" rel="noreferrer">
               {t.openInPlayer}
             </a>
           )}

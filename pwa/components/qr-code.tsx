@@ -13,7 +13,7 @@ export function QrCode({ text, name }: { text: string; name: string }) {
     })
   }, [text])
   return (
-    <svg class="code" viewBox={`0 0 ${code.size} ${code.size}`} role="img" aria-label={name}>
+    <svg class="qr-code" viewBox={`0 0 ${code.size} ${code.size}`} role="img" aria-label={name}>
       <path d={code.path} />
     </svg>
   )

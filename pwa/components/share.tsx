@@ -59,7 +59,7 @@ export function Share({ infoHash, name }: { infoHash: string; name: string }) {
             {navigator.share === undefined ? null : (
               <button
                 type="button"
-                class="main"
+                class="primary"
                 onClick={() => void navigator.share({ title: name, url: magnet }).catch(() => {})}
               >
                 {t.share}

@@ -6,7 +6,7 @@ import { messages } from '../state/preferences.ts'
 export const ToastBar = () => {
   const now = toast.value
   return (
-    <div class="notice" role="status" data-open={now !== null}>
+    <div class="toast" role="status" data-open={now !== null}>
       {now === null ? null : (
         <>
           <span>{now.text}</span>

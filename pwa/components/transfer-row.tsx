@@ -18,9 +18,9 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
   const marks = selectedTorrents.value
   const at = route.value
   return (
-    <div class={`transfer ${row.state}`} data-trouble={hasProblem(row)} data-pending={isPending}>
+    <div class={`transfer ${row.state}`} data-error={hasProblem(row)} data-pending={isPending}>
       {marks === null ? null : (
-        <label class="round">
+        <label class="icon-button">
           <input
             type="checkbox"
             aria-label={name}
@@ -31,7 +31,7 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
       )}
       <button
         type="button"
-        class="round"
+        class="icon-button"
         hidden={marks !== null}
         aria-label={`${isStopped ? t.resume : t.pause}: ${name}`}
         onClick={() =>
@@ -51,7 +51,7 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
       >
         <bdi class="name">{name}</bdi>
         <progress value={row.progress} max={1} aria-label={t.orders.progress} />
-        <span class="facts">
+        <span class="details">
           <Details infoHash={infoHash} />
         </span>
       </a>

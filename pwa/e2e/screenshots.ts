@@ -116,7 +116,7 @@ async function open(page: Page, screen: Screen): Promise<void> {
   if (screen === 'select') {
     await page.getByRole('button', { name: 'Select torrents' }).click()
     for (const nth of [1, 2, 4]) await page.getByRole('checkbox').nth(nth).click()
-    await page.evaluate("document.querySelector('.scrolls').scrollTop = 0")
+    await page.evaluate("document.querySelector('.scroll-area').scrollTop = 0")
   }
   if (screen === 'plots') await page.evaluate("document.querySelector('#elections').scrollIntoView()")
   if (screen === 'plots') await sleep(PLOTTED_MS)

@@ -56,7 +56,7 @@ test('keeps the scroll position of the list, and offers to add a pasted link or 
   for (const digit of '123456789abc') await agent.run('add', magnet(digit))
   const page = await testbed.open(agent.url, PHONE)
   await expect(page.getByRole('link', { name: 'Number c' })).toBeVisible()
-  const top = "document.querySelector('.scrolls').scrollTop"
+  const top = "document.querySelector('.scroll-area').scrollTop"
   await page.evaluate(`${top} = 300`)
   await page.getByRole('link', { name: 'Number 7' }).click()
   await page.getByRole('link', { name: 'Peers' }).click()

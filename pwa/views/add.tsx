@@ -68,11 +68,11 @@ export function Add({ prefill }: { prefill: string }) {
         {problem}
       </p>
       <Switch name={t.chooseFiles} on={choose} onChange={setChoose} />
-      <button type="submit" class="main">
+      <button type="submit" class="primary">
         <Icon name="down" /> {t.download}
       </button>
       <FilePicker onFiles={addFiles} />
-      <a class="pick" href="#/publish">
+      <a class="button-like" href="#/publish">
         <Icon name="up" /> {t.publish}
       </a>
     </form>
@@ -106,7 +106,7 @@ function screenOf([first, second]: readonly Added[]): string {
 
 function FilePicker({ onFiles }: { onFiles: (files: Iterable<File>) => unknown }) {
   return (
-    <label class="pick">
+    <label class="button-like">
       <Icon name="file" /> {messages.value.chooseFile}
       <input
         type="file"

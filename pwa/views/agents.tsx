@@ -98,7 +98,7 @@ function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; 
           </button>
           <button
             type="button"
-            class="round"
+            class="icon-button"
             aria-label={`${t.remove}: ${name}`}
             onClick={() => void remove('agents', pairedAgent.id).then(onRemoved)}
           >
@@ -114,7 +114,7 @@ function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; 
 const OtherOriginRow = ({ origin, onRemove }: { origin: string; onRemove: () => void }) => (
   <li>
     <a href={origin}>{origin.replace(/^https?:\/\//, '')}</a>
-    <button type="button" class="round" aria-label={`${messages.value.remove}: ${origin}`} onClick={onRemove}>
+    <button type="button" class="icon-button" aria-label={`${messages.value.remove}: ${origin}`} onClick={onRemove}>
       <Icon name="remove" />
     </button>
   </li>

@@ -76,7 +76,7 @@ export function AllAgents() {
   return (
     <section aria-labelledby="title">
       <h1 id="title">{t.allAgents}</h1>
-      <div class="choice">
+      <div class="toolbar">
         <label class="search">
           <Icon name="search" />
           <input
@@ -104,7 +104,7 @@ export function AllAgents() {
         </fieldset>
       </div>
       {rows.length === 0 ? (
-        <p class="nothing">{search === '' ? t.emptyTitle : t.noResults}</p>
+        <p class="placeholder">{search === '' ? t.emptyTitle : t.noResults}</p>
       ) : (
         <List
           keys={[...byKey.keys()]}
@@ -135,10 +135,10 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
     row.upBytesPerSecond > 0 ? `↑ ${rate(row.upBytesPerSecond, locale)}` : '',
   ]
   return (
-    <div class={`transfer ${row.state}`} data-trouble={hasProblem(row)}>
+    <div class={`transfer ${row.state}`} data-error={hasProblem(row)}>
       <button
         type="button"
-        class="round"
+        class="icon-button"
         disabled={state !== 'open'}
         aria-label={`${isStopped ? t.resume : t.pause}: ${name}, ${nameOf(paired)}`}
         onClick={() =>
@@ -156,8 +156,8 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
       >
         <bdi class="name">{name}</bdi>
         <progress value={row.progress} max={1} aria-label={t.orders.progress} />
-        <span class="facts">
-          <bdi class="whose">{nameOf(paired)}</bdi>
+        <span class="details">
+          <bdi class="agent-name">{nameOf(paired)}</bdi>
           {details
             .filter((fact) => fact !== '')
             .map((fact) => (

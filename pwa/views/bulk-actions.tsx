@@ -19,13 +19,13 @@ export function BulkActions() {
   const limit = (rates: { down?: number | null; up?: number | null }): void =>
     void send({ command: 'limit', torrents, ...rates }).catch(showCommandError)
   return (
-    <section class="picked" aria-label={t.select}>
+    <section class="bulk-actions" aria-label={t.select}>
       <div class="field">
         <strong role="status">{t.selectedCount(rows.length)}</strong>
         <button type="button" onClick={() => (selectedTorrents.value = new Set(visibleTorrents.value))}>
           {t.filter.all}
         </button>
-        <button type="button" class="round" aria-label={t.close} onClick={() => (selectedTorrents.value = null)}>
+        <button type="button" class="icon-button" aria-label={t.close} onClick={() => (selectedTorrents.value = null)}>
           <Icon name="close" />
         </button>
       </div>

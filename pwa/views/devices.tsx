@@ -119,7 +119,7 @@ function PairDevice({ onDone }: { onDone: () => void }) {
             </>
           )}
           {offer === null ? null : (
-            <p class="spoken">
+            <p class="pairing-code">
               <span>{origin}</span> <strong>{formatPairingCode(offer.code)}</strong>
             </p>
           )}

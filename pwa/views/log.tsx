@@ -8,7 +8,7 @@ const DAY_MS = 86_400_000
 
 export function Log() {
   const lines = details.value?.log ?? []
-  if (lines.length === 0) return <p class="nothing">{lazyMessages.value.noEvents}</p>
+  if (lines.length === 0) return <p class="placeholder">{lazyMessages.value.noEvents}</p>
   return (
     <ol class="log" reversed>
       {lines.toReversed().map(({ at, kind, detail }) => (

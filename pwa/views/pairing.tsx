@@ -27,7 +27,7 @@ export function Pairing() {
       <label>
         {t.pairingCode}
         <input
-          class="typed-code"
+          class="code-input"
           value={said}
           required
           autocomplete="off"
@@ -40,7 +40,7 @@ export function Pairing() {
       <p id="problem" class="problem" role="alert">
         {rejectionReason.value === null ? '' : t.pairingErrors[rejectionReason.value]}
       </p>
-      <button type="submit" class="main">
+      <button type="submit" class="primary">
         {t.connect}
       </button>
     </form>

@@ -20,8 +20,8 @@ export function Publish() {
   const [problem, setError] = useState('')
   return (
     <section class="publish" aria-labelledby="title">
-      <div class="top">
-        <a class="round back" href="#/add/" aria-label={t.back}>
+      <div class="title-bar">
+        <a class="icon-button back" href="#/add/" aria-label={t.back}>
           <Icon name="back" />
         </a>
         <h1 id="title">{t.publish}</h1>
@@ -105,7 +105,7 @@ function CreateForm({ path, onError: setError, onBack }: Chosen) {
           <button type="button" onClick={onBack}>
             {t.cancel}
           </button>
-          <button type="button" class="main" onClick={() => void publish()}>
+          <button type="button" class="primary" onClick={() => void publish()}>
             {t.publish}
           </button>
         </div>

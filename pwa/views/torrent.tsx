@@ -27,20 +27,20 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   const row = rowOf(infoHash)?.value
   const t = messages.value
   const locale = language.value
-  if (row === undefined) return <p class="nothing">{t.noResults}</p>
+  if (row === undefined) return <p class="placeholder">{t.noResults}</p>
   const isStopped = row.state === 'paused' || row.state === 'failed'
   const currentDetails = details.value?.infoHash === infoHash ? details.value : null
   return (
     <article class="torrent" aria-labelledby="title">
-      <div class="top">
-        <a class="round back" href={fragmentOf({ screen: 'transfers' })} aria-label={t.back} onClick={goBack}>
+      <div class="title-bar">
+        <a class="icon-button back" href={fragmentOf({ screen: 'transfers' })} aria-label={t.back} onClick={goBack}>
           <Icon name="back" />
         </a>
         <h1 id="title">
           <bdi>{row.name || infoHash}</bdi>
         </h1>
       </div>
-      <p class="facts">
+      <p class="details">
         <span>{t.state[row.state]}</span>
         <span>
           {isUnknown(row) ? t.sizeUnknown : t.partOfTotal(percent(row.progress, locale), bytes(row.sizeBytes, locale))}
@@ -140,7 +140,7 @@ const PEER_PRIORITIES: readonly PeerPriority[] = ['ban', 'normal', 'boost', 'pin
 function Files({ infoHash, isStopped }: { infoHash: string; isStopped: boolean }) {
   const t = messages.value
   const files = details.value?.files ?? []
-  if (files.length === 0 && isUnknown(rowOf(infoHash)!.value)) return <p class="nothing">{t.noFiles}</p>
+  if (files.length === 0 && isUnknown(rowOf(infoHash)!.value)) return <p class="placeholder">{t.noFiles}</p>
   return (
     <ul class="rows">
       {files.map(({ file, path, savedAs, sizeBytes, progress, priority }) => (
@@ -149,7 +149,7 @@ function Files({ infoHash, isStopped }: { infoHash: string; isStopped: boolean }
           {!isStopped && (progress === 1 || isPlayable(path)) ? (
             <Play infoHash={infoHash} file={file} path={path} />
           ) : null}
-          <span class="facts">
+          <span class="details">
             <span>{t.partOfTotal(percent(progress, language.value), bytes(sizeBytes, language.value))}</span>
             {savedAs !== undefined && (
               <span class="saved-as">
@@ -184,13 +184,13 @@ function Peers({ infoHash }: { infoHash: string }) {
   const t = messages.value
   const locale = language.value
   const peers = details.value?.peers ?? []
-  if (peers.length === 0) return <p class="nothing">{t.noPeers}</p>
+  if (peers.length === 0) return <p class="placeholder">{t.noPeers}</p>
   return (
     <ul class="rows">
       {peers.map((each) => (
         <li key={each.peer}>
           <bdi class="name">{each.name ?? each.peer}</bdi>
-          <span class="facts">
+          <span class="details">
             <span>{each.client}</span>
             <span>{percent(each.progress, locale)}</span>
             <Rates rates={each} />

@@ -11,13 +11,13 @@ export function Trackers() {
   const trackers = details.value?.trackers ?? []
   const webSeeds = details.value?.webSeeds ?? []
   const nameOf = useMembers()
-  if (trackers.length + webSeeds.length === 0) return <p class="nothing">{messages.value.noTrackers}</p>
+  if (trackers.length + webSeeds.length === 0) return <p class="placeholder">{messages.value.noTrackers}</p>
   return (
     <ul class="rows">
       {trackers.map((tracker) => (
         <li key={tracker.url}>
           <bdi class="name">{tracker.url}</bdi>
-          <span class={tracker.problem === null ? 'facts' : 'facts problem'}>
+          <span class={tracker.problem === null ? 'details' : 'details problem'}>
             <Details row={tracker} nameOf={nameOf} />
           </span>
         </li>
@@ -35,13 +35,13 @@ function WebSeed({ row }: { row: WebSeedRow }) {
   return (
     <li>
       <bdi class="name">{url}</bdi>
-      <span class={problem === null && failedFilesCount === 0 ? 'facts' : 'facts problem'}>
+      <span class={problem === null && failedFilesCount === 0 ? 'details' : 'details problem'}>
         <span>{t.webSeed}</span>
         {problem === null ? null : <span>{problem}</span>}
         {failedFilesCount === 0 ? null : <span>{t.failedFiles(failedFilesCount)}</span>}
       </span>
       {failedFiles.map((file) => (
-        <span key={file.path} class="facts problem">
+        <span key={file.path} class="details problem">
           <bdi>{file.path}</bdi>
           <span>{file.problem}</span>
         </span>

@@ -9,7 +9,7 @@ import { selectedTorrents } from '../state/selected.ts'
 import { messages } from '../state/preferences.ts'
 import { agent, allLabels, filterCounts, selection, visibleTorrents } from '../state/store.ts'
 
-/** Must match `--row` in the styles. */
+/** Must match `--row-height` in the styles. */
 const ROW_REM = 5.25
 const loadBulkActions = async () => (await import('./bulk-actions.tsx')).BulkActions
 
@@ -20,14 +20,14 @@ export function Transfers({ isSplitView = false }: { isSplitView?: boolean }) {
   const empty = filterCounts.value.all === 0
   return (
     <section aria-label={t.transfers}>
-      {isSplitView ? null : <h1 class="unseen">{t.transfers}</h1>}
+      {isSplitView ? null : <h1 class="visually-hidden">{t.transfers}</h1>}
       {empty ? null : <Toolbar />}
       {agent.value === null ? (
         <Skeleton />
       ) : empty ? (
         <Empty />
       ) : keys.length === 0 ? (
-        <p class="nothing">{t.noResults}</p>
+        <p class="placeholder">{t.noResults}</p>
       ) : (
         <List keys={keys} rem={ROW_REM} label={t.transfers} row={(key) => <TransferRow infoHash={key} />} />
       )}
@@ -40,7 +40,7 @@ function Toolbar() {
   const t = messages.value
   const { order, search } = selection.value
   return (
-    <div class="choice">
+    <div class="toolbar">
       <label class="search">
         <Icon name="search" />
         <input
@@ -70,7 +70,7 @@ function Toolbar() {
       </select>
       <button
         type="button"
-        class="round"
+        class="icon-button"
         aria-label={t.select}
         title={t.select}
         aria-pressed={selectedTorrents.value !== null}
@@ -141,7 +141,7 @@ function Empty() {
       <svg viewBox="0 0 120 100" aria-hidden="true">
         <path d="M20 84c0-44 18-70 40-70s40 26 40 70z" />
         <path d="M31 50h58M25 67h70M41 33h38" />
-        <path d="M52 84a8 10 0 0 1 16 0z" class="door" />
+        <path d="M52 84a8 10 0 0 1 16 0z" class="hive-entrance" />
       </svg>
       <h2>{t.emptyTitle}</h2>
       <p>{t.emptyText}</p>

@@ -40,7 +40,7 @@ export function Labels({ torrents, labels }: Props) {
           <bdi>{label}</bdi> <Icon name="close" />
         </button>
       ))}
-      <span class="typed">
+      <span class="label-input">
         <input
           value={text}
           list={datalistId}

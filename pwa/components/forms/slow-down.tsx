@@ -31,7 +31,7 @@ export function AlternativeLimitsDialog({ alternative, close }: Props) {
         <Rate name={t.up} value={up} onChange={setUp} />
         <div class="actions">
           <button type="submit">{t.cancel}</button>
-          <button type="submit" class="main" disabled={down === null && up === null} onClick={apply}>
+          <button type="submit" class="primary" disabled={down === null && up === null} onClick={apply}>
             {t.useAlternativeLimits}
           </button>
         </div>
