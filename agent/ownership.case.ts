@@ -144,10 +144,10 @@ export class Fixture {
     wanted: TorrentRow['state'] | ((row: TorrentRow) => boolean),
   ): Promise<TorrentRow> {
     const reached = typeof wanted === 'string' ? (row: TorrentRow) => row.state === wanted : wanted
-    let row = (await this.link.request({ command: 'list' })).torrents.find((one) => one.infoHash === infoHash)
+    let row = (await this.link.request({ command: 'list' })).torrents.find((torrent) => torrent.infoHash === infoHash)
     if (row === undefined || !reached(row))
       await watch(this.link, AbortSignal.timeout(WAIT_MS), ({ torrents }) => {
-        row = torrents.find((one) => one.infoHash === infoHash)
+        row = torrents.find((torrent) => torrent.infoHash === infoHash)
         return row !== undefined && reached(row)
       })
     assert.ok(row && reached(row), `expected ${wanted}, but the torrent is ${row?.state} (${row?.problem})`)

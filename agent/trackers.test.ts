@@ -36,7 +36,7 @@ test('announces `completed` once after a download, and never for data that alrea
   }
   for (const { stop } of agents) await stop()
   const eventsFrom = (port: number): string[] =>
-    tracker.announces.filter((one) => one.port === port).map(({ event }) => event)
+    tracker.announces.filter((announce) => announce.port === port).map(({ event }) => event)
   assert.deepEqual(eventsFrom(leecher.listenPort), ['started', 'completed', 'stopped'])
   assert.deepEqual(eventsFrom(downloader.listenPort), ['started', 'stopped'])
   assert.deepEqual(eventsFrom(publisher.listenPort), ['started', 'stopped'])

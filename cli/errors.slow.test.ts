@@ -29,7 +29,7 @@ type RunResult = {
 
 function run(line: string): Promise<RunResult> {
   const names = Object.keys(PROGRAMS).sort((a, b) => b.length - a.length)
-  const name = names.find((one) => line === one || line.startsWith(`${one} `))!
+  const name = names.find((name) => line === name || line.startsWith(`${name} `))!
   const words = line
     .slice(name.length)
     .split(' ')
@@ -127,7 +127,7 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     const [, code, pattern] = cases[i]!
     const form = line.startsWith('kubectl') ? /^kubectl skep: \S/ : /^skep: \S/
     const lines = stderr.trimEnd().split('\n')
-    const passed = status === code && stdout === '' && lines.every((one) => form.test(one))
+    const passed = status === code && stdout === '' && lines.every((line) => form.test(line))
     if (!passed || !pattern.test(stderr)) failures.push(`${line}: ${status} ${stdout}${stderr}`)
   }
   assert.deepEqual(failures, [])

@@ -243,7 +243,7 @@ function parseAssignment(arg: string): { readonly target: string; readonly prior
 }
 
 function parsePriority<P extends string>(priority: string, priorities: readonly P[]): P {
-  const found = priorities.find((one) => one === priority)
+  const found = priorities.find((candidate) => candidate === priority)
   if (found !== undefined) return found
   throw new UsageError(
     `priority ${priority}: expected one of ${priorities.join(', ')}${suggestion(priority, [...priorities])}`,

@@ -105,7 +105,7 @@ async function devices(context: CommandContext, action?: string, name?: string):
     throw new UsageError('expected skep agent devices, or skep agent devices revoke NAME')
   const names = known.map((device) => device.name)
   // Fall back to a case-insensitive match.
-  const device = names.find((each) => each === name) ?? selectDevice(names, name)
+  const device = names.find((candidate) => candidate === name) ?? selectDevice(names, name)
   const { revoked } = await link.request({ command: 'revoke', device })
   if (json) printJson(context, revoked)
   else print(`revoked: ${revoked.map(sanitizeForTerminal).join(', ')}`)
@@ -113,7 +113,7 @@ async function devices(context: CommandContext, action?: string, name?: string):
 }
 
 function selectDevice(names: readonly string[], input: string): string {
-  const matches = names.filter((each) => each.toLowerCase() === input.toLowerCase())
+  const matches = names.filter((name) => name.toLowerCase() === input.toLowerCase())
   if (matches.length === 1) return matches[0]!
   throw new UsageError(`unknown device ${sanitizeForTerminal(input)}${suggestion(input, [...names])}`)
 }

@@ -45,7 +45,7 @@ test('resolves a file by a path suffix if the suffix is unique', () => {
 
 test('resolves files by index, path or directory, and prefers a path to an index', () => {
   const files = [file(0, 'a/1'), file(1, 'a/2'), file(2, '0'), file(3, 'ab')]
-  const selected = (selector: string): number[] => selectFiles(selector, files).map((one) => one.file)
+  const selected = (selector: string): number[] => selectFiles(selector, files).map((selectFile) => selectFile.file)
   assert.deepEqual(selected('1'), [1])
   assert.deepEqual(selected('0'), [2])
   assert.deepEqual(selected('a'), [0, 1])

@@ -103,7 +103,7 @@ export async function open(first: string, limits: HttpRequestOptions): Promise<O
     const resolved = await limits.addressPolicy.resolve(hostPort)
     if (!resolved.ok) throw new FetchError(resolved.reason)
     const { family } = limits
-    const addresses = resolved.addresses.filter((one) => !family || one.includes(':') === (family === 6))
+    const addresses = resolved.addresses.filter((address) => !family || address.includes(':') === (family === 6))
     if (addresses.length === 0) throw new FetchError(`${hostPort.host} has no IPv${family} address`)
     const from = url
     const { response, address } = await raceAddresses(addresses, limits.signal, (one, signal) =>

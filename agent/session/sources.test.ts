@@ -70,7 +70,7 @@ test('the magnet link stays paused, and a file that is added paused does not sta
     const { bytes, infoHash, magnet } = torrent(first)
     await addLink(link, magnet, first)
     await addFile(link, bytes, second)
-    const row = (await rows(link)).find((one) => one.infoHash === infoHash)!
+    const row = (await rows(link)).find((row) => row.infoHash === infoHash)!
     assert.deepEqual([row.name, row.state, row.sizeBytes], [first, 'paused', DATA.length])
   }
 })

@@ -152,7 +152,7 @@ export class Swarm {
   /** Simulates a tracker announce that returns random peers. */
   private announce(member: Member): void {
     if (member.hasLeft) return
-    const others = this.random.shuffle([...this.world.members.values()].filter((one) => one !== member))
+    const others = this.random.shuffle([...this.world.members.values()].filter((other) => other !== member))
     const peers = others.slice(0, NUMWANT).map(({ address }) => ({ address, port: 6881 }))
     member.handleEvent({ kind: 'found', source: 'tracker', peers })
     this.world.clock.after(ANNOUNCE_MS, () => this.announce(member))
@@ -187,7 +187,7 @@ export class Swarm {
       if (random.chance(LEAVE_SHARE))
         world.clock.after(random.exponential(STAY_MS), () => {
           // The last few complete agents stay to seed.
-          if (this.agents.filter((one) => !one.hasLeft && one.torrent.complete).length > 3) world.leave(member)
+          if (this.agents.filter((agent) => !agent.hasLeft && agent.torrent.complete).length > 3) world.leave(member)
         })
     }
   }

@@ -49,5 +49,5 @@ function isDevice(device: unknown): device is StoredDevice {
   if (typeof device !== 'object' || device === null) return false
   const { name, tokenHash, pairedBy, pairedAt, seenAt } = device as Partial<Record<string, unknown>>
   const texts = [name, tokenHash, pairedBy ?? '']
-  return texts.every((one) => typeof one === 'string') && [pairedAt, seenAt].every(Number.isSafeInteger)
+  return texts.every((text) => typeof text === 'string') && [pairedAt, seenAt].every(Number.isSafeInteger)
 }

@@ -113,7 +113,7 @@ export class WebSeed implements PeerTransport {
       // Defer, so that the other requests from this event loop iteration are queued first.
       setImmediate(() => void this.fetchAll())
     } else if (kind === MESSAGE.cancel) {
-      const block = this.requests.find((one) => one.piece === piece && one.begin === begin && !one.canceled)
+      const block = this.requests.find((request) => request.piece === piece && request.begin === begin && !request.canceled)
       if (block !== undefined) block.canceled = true
     }
   }

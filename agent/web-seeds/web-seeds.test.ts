@@ -42,7 +42,7 @@ type RequestHandler = (request: IncomingMessage, response: ServerResponse) => vo
 /** A well-behaved server with `Range` support. */
 const honest: RequestHandler = ({ url, headers }, response) => {
   const path = decodeURIComponent(url!)
-  const bytes = FILES[PATHS.findIndex((one) => path === `/pub/album/${one.join('/')}`)]
+  const bytes = FILES[PATHS.findIndex((candidate) => path === `/pub/album/${candidate.join('/')}`)]
   const [, from, last] = /^bytes=(\d+)-(\d+)$/.exec(headers.range ?? '') ?? []
   if (bytes === undefined || last === undefined) response.writeHead(404).end()
   else {

@@ -85,7 +85,7 @@ const join = timed(peers, (first) => {
   for (let i = 0; i < BATCH; i++) writeRequest(i, first + i, EVENT_STARTED)
   handleBatch()
   writer.begin(1, 1, first / BATCH + 1)
-  ring.take(writer.addChanges(0, ring, first, BATCH))
+  ring.consume(writer.addChanges(0, ring, first, BATCH))
   for (let i = 0; i < BATCH; i++) pending.free(pending.slot(first + i))
   const entry = batchEntry(0, [writer.bytes()])
   return () => apply.apply(entry)

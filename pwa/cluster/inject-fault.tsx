@@ -29,27 +29,27 @@ export function InjectFault({ name }: { name: string }) {
   const t = clusterMessages.value
   const inject = (): void => {
     const fault = { ...FAULTS[kind], durationMs: seconds * 1000 }
-    const others = instances.value.filter((each) => each.name !== name)
+    const others = instances.value.filter((instance) => instance.name !== name)
     const all =
       'own' in fault
         ? [call('InjectFault', fault, name)]
-        : others.map((each) => call('InjectFault', { ...fault, member: each.name }, name))
+        : others.map((other) => call('InjectFault', { ...fault, member: other.name }, name))
     reportOutcome(Promise.all(all), t.failed(name))
   }
   return (
     <ConfirmButton icon="trouble" name={t.injectFault} question={t.injectFaultQuestion(name)} text={t.injectFaultText} onConfirm={inject}>
-      {KINDS.map((each) => (
-        <label key={each} class="switch">
-          <input type="radio" name="fault" checked={each === kind} onChange={() => setKind(each)} />
-          {t.faults[each]}
+      {KINDS.map((faultKind) => (
+        <label key={faultKind} class="switch">
+          <input type="radio" name="fault" checked={faultKind === kind} onChange={() => setKind(faultKind)} />
+          {t.faults[faultKind]}
         </label>
       ))}
       <label class="field">
         {t.duration}
         <select value={seconds} onChange={({ currentTarget }) => setSeconds(Number(currentTarget.value))}>
-          {SECONDS.map((each) => (
-            <option key={each} value={each}>
-              {duration(each)}
+          {SECONDS.map((second) => (
+            <option key={second} value={second}>
+              {duration(second)}
             </option>
           ))}
         </select>

@@ -111,8 +111,8 @@ function optionsOf(at: HTMLElement, lines: readonly string[], marks: () => reado
     ],
     series: [
       {},
-      ...lines.map((each) => ({
-        stroke: color(`--series${each.split('/')[1]}`),
+      ...lines.map((line) => ({
+        stroke: color(`--series${line.split('/')[1]}`),
         width: 2,
         points: { show: false },
       })),

@@ -14,7 +14,7 @@ import { instances } from './state/watch.ts'
 
 export function Replica({ name }: { name: string }) {
   const t = clusterMessages.value
-  const current = instances.value.find((each) => each.name === name)
+  const current = instances.value.find((instance) => instance.name === name)
   /** The last successful status, so that one missed poll does not unmount a form that is being edited. */
   const lastKnown = useRef<Instance | undefined>(undefined)
   if (current?.status) lastKnown.current = current
@@ -104,7 +104,7 @@ function Stop({ name }: { name: string }) {
 
 function Configuration({ name }: { name: string }) {
   const t = clusterMessages.value
-  const instance = instances.value.find((each) => each.name === name)
+  const instance = instances.value.find((instance) => instance.name === name)
   const status = instance?.status
   if (!instance || !status) return null
   const locale = language.value

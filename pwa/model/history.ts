@@ -21,9 +21,9 @@ type Poll = { readonly atMs: number; readonly instances: readonly Instance[] }
 const MAX_SAMPLES = 600
 
 export function withSample(samples: readonly Sample[], before: Poll | null, now: Poll): Sample[] {
-  const points = now.instances.map((one) => {
-    const was = before?.instances.find(({ name }) => name === one.name)
-    return [one.name, pointOf(was, one, (now.atMs - (before?.atMs ?? 0)) / 1000)] as const
+  const points = now.instances.map((instance) => {
+    const was = before?.instances.find(({ name }) => name === instance.name)
+    return [instance.name, pointOf(was, instance, (now.atMs - (before?.atMs ?? 0)) / 1000)] as const
   })
   return [...samples.slice(1 - MAX_SAMPLES), { atMs: now.atMs, points: new Map(points) }]
 }

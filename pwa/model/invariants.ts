@@ -69,7 +69,7 @@ const before = (all: readonly Instance[], one: Instance): Instance | undefined =
 function monotonicCommit(last: readonly Instance[], instances: readonly Instance[]): Verdict {
   const pairs = instances
     .filter(({ status }) => status?.raft?.commitIndex !== undefined)
-    .map((one) => [before(last, one), one] as const)
+    .map((instance) => [before(last, instance), instance] as const)
     .filter(([previous]) => previous !== undefined)
   if (pairs.length === 0) return 'unknown'
   return pairs.every(([previous, one]) => indexOf(one, 'commitIndex') >= indexOf(previous!, 'commitIndex'))

@@ -19,7 +19,7 @@ export async function redeemPairingCode(
 ): Promise<PairingResult> {
   const [code = '', key] = codeAndKey.split('.')
   const id = key ?? 'own'
-  const token = known.find((one) => one.id === id)?.token ?? null
+  const token = known.find((candidate) => candidate.id === id)?.token ?? null
   const request = { code, token, name: deviceName(navigator.userAgent) }
   try {
     if (isServedByTracker || key !== undefined) return await pairThroughRelay(request, key ?? null, ownAgentToken(known))

@@ -18,7 +18,7 @@ export const theme = signal<Theme>('system')
 export const dataSaverEnabled = signal(false)
 
 export async function openPreferences(): Promise<void> {
-  const device = navigator.languages.map((each) => each.slice(0, 2)).find((each) => each in LANGUAGES)
+  const device = navigator.languages.map((language) => language.slice(0, 2)).find((each) => each in LANGUAGES)
   const [storedLanguage, storedTheme, storedSaver] = await Promise.all(
     ['language', 'theme', 'saver'].map((key) => read('preferences', key)),
   )

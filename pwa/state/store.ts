@@ -54,7 +54,7 @@ export const visibleTorrents = computed(() => {
   version.value
   const chosen = selection.value
   // Ignore a label filter that no torrent matches any more.
-  const label = allLabels.value.find((each) => each === chosen.label) ?? null
+  const label = allLabels.value.find((candidate) => candidate === chosen.label) ?? null
   return select(transfers.torrents.values(), { ...chosen, label })
 })
 /** Returns all torrents, ignoring the current filter. */

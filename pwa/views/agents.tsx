@@ -43,14 +43,14 @@ export function Agents() {
       <fieldset>
         <legend>{t.agents}</legend>
         <ul class="devices">
-          {known.map((one) => (
-            <PairedAgentRow key={one.id} pairedAgent={one} onRemoved={refresh} />
+          {known.map((candidate) => (
+            <PairedAgentRow key={candidate.id} pairedAgent={candidate} onRemoved={refresh} />
           ))}
           {origins.map((origin) => (
             <OtherOriginRow
               key={origin}
               origin={origin}
-              onRemove={() => void saveOrigins(origins.filter((each) => each !== origin))}
+              onRemove={() => void saveOrigins(origins.filter((other) => other !== origin))}
             />
           ))}
         </ul>

@@ -121,9 +121,9 @@ function Format({ value, onChange }: { value: Version; onChange: (version: Versi
       <label class="field">
         {lazy.format}
         <select value={value} onChange={({ currentTarget }) => onChange(currentTarget.value as Version)}>
-          {VERSIONS.map((each) => (
-            <option key={each} value={each}>
-              {lazy.formats[each]}
+          {VERSIONS.map((version) => (
+            <option key={version} value={version}>
+              {lazy.formats[version]}
             </option>
           ))}
         </select>
@@ -144,9 +144,9 @@ function PieceSize({ value, onChange }: { value: number | null; onChange: (bytes
           onChange(currentTarget.value === 'null' ? null : Number(currentTarget.value))
         }
       >
-        {PIECES.map((each) => (
-          <option key={each} value={String(each)}>
-            {each === null ? t.automatic : each < 2 ** 20 ? `${each / 2 ** 10} KiB` : `${each / 2 ** 20} MiB`}
+        {PIECES.map((piece) => (
+          <option key={piece} value={String(piece)}>
+            {piece === null ? t.automatic : piece < 2 ** 20 ? `${piece / 2 ** 10} KiB` : `${piece / 2 ** 20} MiB`}
           </option>
         ))}
       </select>

@@ -125,14 +125,14 @@ function Appearance() {
     <fieldset>
       <legend>{t.theme}</legend>
       <div class="chips">
-        {THEMES.map((each) => (
+        {THEMES.map((option) => (
           <button
-            key={each}
+            key={option}
             type="button"
-            aria-pressed={each === theme.value}
-            onClick={() => void setTheme(each)}
+            aria-pressed={option === theme.value}
+            onClick={() => void setTheme(option)}
           >
-            {t.themes[each]}
+            {t.themes[option]}
           </button>
         ))}
       </div>

@@ -76,14 +76,14 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
         />
       </div>
       <nav class="tabs" aria-label={row.name}>
-        {TABS.map((each) => (
+        {TABS.map((option) => (
           <a
-            key={each}
-            href={fragmentOf({ screen: 'torrent', infoHash, tab: each })}
-            aria-current={each === tab ? 'page' : undefined}
+            key={option}
+            href={fragmentOf({ screen: 'torrent', infoHash, tab: option })}
+            aria-current={option === tab ? 'page' : undefined}
             onClick={replace}
           >
-            {t.tabs[each]}
+            {t.tabs[option]}
           </a>
         ))}
       </nav>
@@ -168,9 +168,9 @@ function Files({ infoHash, isStopped }: { infoHash: string; isStopped: boolean }
               }).catch(showCommandError)
             }
           >
-            {PRIORITIES.map((each) => (
-              <option key={each} value={each}>
-                {t.priority[each]}
+            {PRIORITIES.map((priority) => (
+              <option key={priority} value={priority}>
+                {t.priority[priority]}
               </option>
             ))}
           </select>
@@ -208,9 +208,9 @@ function Peers({ infoHash }: { infoHash: string }) {
               }).catch(showCommandError)
             }
           >
-            {PEER_PRIORITIES.map((one) => (
-              <option key={one} value={one}>
-                {t.peerPriority[one]}
+            {PEER_PRIORITIES.map((priority) => (
+              <option key={priority} value={priority}>
+                {t.peerPriority[priority]}
               </option>
             ))}
           </select>

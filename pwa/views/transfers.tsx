@@ -62,9 +62,9 @@ function Toolbar() {
           selection.value = { ...selection.value, order: currentTarget.value as Order }
         }}
       >
-        {ORDERS.map((each) => (
-          <option key={each} value={each}>
-            {t.orders[each]}
+        {ORDERS.map((order) => (
+          <option key={order} value={order}>
+            {t.orders[order]}
           </option>
         ))}
       </select>
@@ -91,31 +91,31 @@ function Chips() {
   const { filter, label } = selection.value
   return (
     <fieldset class="chips">
-      {FILTERS.filter((each) => each === 'all' || each === filter || filterCounts.value[each] > 0).map(
-        (each) => (
+      {FILTERS.filter((other) => other === 'all' || other === filter || filterCounts.value[other] > 0).map(
+        (option) => (
           <button
-            key={each}
+            key={option}
             type="button"
-            aria-pressed={each === filter}
+            aria-pressed={option === filter}
             onClick={() => {
-              selection.value = { ...selection.value, filter: each }
+              selection.value = { ...selection.value, filter: option }
             }}
           >
-            {t.filter[each]} <small>{filterCounts.value[each]}</small>
+            {t.filter[option]} <small>{filterCounts.value[option]}</small>
           </button>
         ),
       )}
-      {allLabels.value.map((each) => (
+      {allLabels.value.map((candidate) => (
         <button
-          key={each}
+          key={candidate}
           type="button"
           class="label"
-          aria-pressed={each === label}
+          aria-pressed={candidate === label}
           onClick={() => {
-            selection.value = { ...selection.value, label: each === label ? null : each }
+            selection.value = { ...selection.value, label: candidate === label ? null : candidate }
           }}
         >
-          <bdi>{each}</bdi>
+          <bdi>{candidate}</bdi>
         </button>
       ))}
     </fieldset>

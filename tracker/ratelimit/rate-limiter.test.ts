@@ -98,13 +98,13 @@ for (const seed of SEEDS) {
 
 test('keeps admitting some retries from an address that stays over the per-swarm limit', () => {
   const limiter = new RateLimiter(Number.POSITIVE_INFINITY, 1)
-  let granted = 0
+  let admitted = 0
   for (let second = 0; second < 12 * 3600; second++) {
     limiter.update(second * 1000, 0)
     for (let i = 0; i < 2; i++)
-      if (limiter.admit(0x05060708, 0, false, 77, 1) && second > 11 * 3600) granted++
+      if (limiter.admit(0x05060708, 0, false, 77, 1) && second > 11 * 3600) admitted++
   }
-  assert.ok(granted > 2000, `${granted} of 7,200 in the last hour`)
+  assert.ok(admitted > 2000, `${admitted} of 7,200 in the last hour`)
 })
 
 test('enforces the per-address peer limit when the table is nearly full', () => {
@@ -130,11 +130,11 @@ test('lets one address use all spare capacity, and lifts limits after a flood en
 
 test("caps one public address's share of a swarm without limiting a NAT with 500 users", () => {
   const { play } = createSimulation(1)
-  const thief = [{ address: address(60, 0, 0, 1), rate: 100, torrent: 5 }]
+  const attacker = [{ address: address(60, 0, 0, 1), rate: 100, torrent: 5 }]
   // Each user starts, completes, stops and starts again within the hour.
   const nat = [{ address: address(60, 0, 0, 2), rate: 20, torrent: 5 }]
   const lab = [{ address: address(192, 168, 0, 2), rate: 100, torrent: 5 }]
-  const outcomes = play(100, { thief, nat, lab, honest })
+  const outcomes = play(100, { thief: attacker, nat, lab, honest })
   assert.ok(Math.abs(outcomes.thief!.requests - outcomes.thief!.rejectedCount - 4096) < 50)
   assert.deepEqual([outcomes.nat!.rejectedCount, outcomes.lab!.rejectedCount, outcomes.honest!.rejectedCount], [0, 0, 0])
 })
@@ -162,8 +162,8 @@ test('stops limiting a reconnect storm of clients with ten torrents each after 1
     limiter.update(ms, 0)
     for (const end = client + 2; client < end; client++)
       for (let i = 0; i < 10; i++) {
-        const granted = limiter.admit(address(70, client >> 8, client & 255, 1), 0, false, client * 10 + i, 1)
-        assert.ok(granted || ms < 1200, `rate-limited after ${ms} ms`)
+        const admitted = limiter.admit(address(70, client >> 8, client & 255, 1), 0, false, client * 10 + i, 1)
+        assert.ok(admitted || ms < 1200, `rate-limited after ${ms} ms`)
       }
   }
 })

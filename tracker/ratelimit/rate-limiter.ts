@@ -139,10 +139,10 @@ export class RateLimiter {
     this.admittedCost = 0
     this.ageDemand(nowMs)
     this.demandWeight += demandWeight
-    const fitting = this.highestFittingLevel(this.capacity * this.demandWeight)
-    this.saturated = fitting < MIN_ALLOWANCE
+    const cutoff = this.highestFittingLevel(this.capacity * this.demandWeight)
+    this.saturated = cutoff < MIN_ALLOWANCE
     // The levels of a flood's addresses scatter around the cutoff. Half the cutoff is below all of them.
-    this.maxAdmittedLevel = fitting === UNLIMITED ? UNLIMITED : Math.max(fitting >> 1, MIN_ALLOWANCE)
+    this.maxAdmittedLevel = cutoff === UNLIMITED ? UNLIMITED : Math.max(cutoff >> 1, MIN_ALLOWANCE)
     if (this.isLimiting) {
       if (nowMs - this.overloadedMs > RECOVERY_MS) this.overloadStartMs = nowMs
       this.overloadedMs = nowMs

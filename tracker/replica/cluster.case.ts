@@ -80,7 +80,7 @@ class TestNode {
       },
       this.now,
     )
-    this.clients.onApplied = (number) => this.member.forward.applied(id, incarnation, number)
+    this.clients.onApplied = (number) => this.member.forwarder.applied(id, incarnation, number)
   }
 
   /** This member's monotonic clock. Each member has a different offset. */
@@ -204,8 +204,8 @@ export class Cluster {
   kill(id: number): void {
     const node = this.nodes.get(id)!
     node.alive = false
-    for (const asked of this.requests.values())
-      if (asked.memberId === id && asked.outcome === null) asked.outcome = 'lost'
+    for (const request of this.requests.values())
+      if (request.memberId === id && request.outcome === null) request.outcome = 'lost'
   }
 
   async restart(id: number): Promise<TestNode> {
@@ -257,15 +257,15 @@ export class Cluster {
     this.value++
     node.clients.nowMs = node.now
     this.requests.set(this.value, { memberId, requestedMs: this.nowMs, outcome: null, respondedMs: 0 })
-    node.clients.ask(this.value)
+    node.clients.submit(this.value)
     return this.value
   }
 
   private recordOutcome(value: number, outcome: string): void {
-    const asked = this.requests.get(value)!
-    assert.equal(asked.outcome, null, `the outcome of change ${value} was reported twice`)
-    asked.outcome = outcome
-    asked.respondedMs = this.nowMs
+    const request = this.requests.get(value)!
+    assert.equal(request.outcome, null, `the outcome of change ${value} was reported twice`)
+    request.outcome = outcome
+    request.respondedMs = this.nowMs
   }
 
   private check(): void {

@@ -54,13 +54,13 @@ export class Numbers implements EntrySource {
     new DataView(data.buffer).setUint32(0, this.queue[0]!, true)
     return data
   }
-  proposed(appended: boolean): void {
+  onProposed(appended: boolean): void {
     if (appended) this.queue.shift()
   }
-  leading(): void {
+  onBecameLeader(): void {
     this.events.push('leading')
   }
-  lost(): void {
+  onLostLeadership(): void {
     this.events.push('lost')
   }
 }

@@ -24,8 +24,8 @@ export type DiskStallOptions<T> = {
   readonly intervalMs: number
   readonly transport: MemberTransport
   readonly feed: Feed<T>
-  readonly forward: BatchForwarder<T>
-  readonly leading: LeaderBatcher<T>
+  readonly forwarder: BatchForwarder<T>
+  readonly batcher: LeaderBatcher<T>
   readonly diskHealth: DiskHealth
   readonly events: EventLog
   readonly others: () => readonly number[]
@@ -36,7 +36,7 @@ export type DiskStallOptions<T> = {
 }
 
 export class DiskStall<T> {
-  private readonly o: DiskStallOptions<T>
+  private readonly options: DiskStallOptions<T>
   private lastSentMs = Number.NEGATIVE_INFINITY
   /** Time of the first failed write, or null while the disk works. */
   sinceMs: number | null = null
@@ -44,7 +44,7 @@ export class DiskStall<T> {
   rejectingChanges = false
 
   constructor(options: DiskStallOptions<T>) {
-    this.o = options
+    this.options = options
   }
 
   get failing(): boolean {
@@ -53,21 +53,21 @@ export class DiskStall<T> {
 
   /** Updates `refusing` from the members' disk readiness. */
   updateRejecting(confState: ConfState, term: number, nowMs: number): void {
-    const { id, diskHealth, events, leading } = this.o
+    const { id, diskHealth, events, batcher } = this.options
     diskHealth.record(id, this.failing, nowMs)
     const fails = diskHealth.isMajorityFailing(confState, nowMs)
     if (fails !== this.rejectingChanges)
       events.add(nowMs, fails ? 'changes rejected' : 'changes accepted', term)
-    if (fails || this.rejectingChanges) leading.setRejectingChanges(fails)
+    if (fails || this.rejectingChanges) batcher.setRejectingChanges(fails)
     this.rejectingChanges = fails
   }
 
   /** Rejects waiting changes and notifies the other members. Called periodically until the log recovers. */
   runOnce(status: Status, nowMs: number): void {
-    const { feed, forward, intervalMs, transport } = this.o
+    const { feed, forwarder, intervalMs, transport } = this.options
     feed.rejectWaiting()
     // Report in-flight batches as unknown, because clients cannot wait for the disk to recover.
-    forward.abandon(Number.POSITIVE_INFINITY)
+    forwarder.abandon(Number.POSITIVE_INFINITY)
     feed.publishOutcomes()
     if (nowMs < this.lastSentMs + intervalMs) return
     if (status.role === 'leader' && nowMs < this.sinceMs! + APPEND_ARRIVAL_MS) return
@@ -79,27 +79,27 @@ export class DiskStall<T> {
   begin(term: number, nowMs: number, reason: string): void {
     if (this.sinceMs !== null) return
     this.sinceMs = nowMs
-    this.o.events.add(nowMs, 'disk failed', term, this.o.id, reason)
+    this.options.events.add(nowMs, 'disk failed', term, this.options.id, reason)
   }
 
   end(term: number, nowMs: number): void {
-    const { events, id, transport, group } = this.o
+    const { events, id, transport, group } = this.options
     this.sinceMs = null
     this.lastSentMs = Number.NEGATIVE_INFINITY
     events.add(nowMs, 'disk recovered', term, id)
-    for (const to of this.o.others()) transport.keepalive(group, to)
+    for (const to of this.options.others()) transport.keepalive(group, to)
   }
 
   private notifyMembers({ role, term }: Status): void {
-    const { transport, group, id } = this.o
-    const leads = role === 'leader'
-    const successor = leads && !this.rejectingChanges ? this.o.successor() : 0
+    const { transport, group, id } = this.options
+    const isLeader = role === 'leader'
+    const successor = isLeader && !this.rejectingChanges ? this.options.successor() : 0
     if (successor !== 0) {
-      this.o.releaseLease(successor)
+      this.options.releaseLease(successor)
       transport.send(group, successor, timeoutNow(successor, id, term))
     }
-    for (const to of this.o.others()) {
-      if (leads && successor === 0) transport.send(group, to, heartbeat(to, id, term))
+    for (const to of this.options.others()) {
+      if (isLeader && successor === 0) transport.send(group, to, heartbeat(to, id, term))
       else transport.keepalive(group, to)
     }
   }
@@ -109,7 +109,7 @@ export class DiskStall<T> {
    * that must be persisted.
    */
   respondToHeartbeat(leader: number, term: number): void {
-    const { transport, group, id } = this.o
+    const { transport, group, id } = this.options
     transport.send(group, leader, heartbeatResponse(leader, id, term))
   }
 }

@@ -45,10 +45,10 @@ export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStat
     if (s.log.failed !== null && !(await recoverLog(s, loopStats))) return
     const now = s.now()
     s.beforeIteration(now)
-    const did = member.runOnce(now)
+    const didWork = member.runOnce(now)
     s.publishState()
-    if (did === DONE) continue
-    if (did === WRITING) {
+    if (didWork === DONE) continue
+    if (didWork === WRITING) {
       if (!(await awaitWrite(s, now, loopStats))) return
       member.finish(s.now())
       s.publishState()

@@ -81,7 +81,7 @@ export class Clients implements Feed<Batch> {
   }
   onApplied: (number: number) => void = () => {}
 
-  ask(...values: number[]): void {
+  submit(...values: number[]): void {
     this.waiting.push(...values.map((value) => ({ value, sinceMs: this.nowMs })))
   }
   private reportAll(values: readonly number[], outcome: string): void {

@@ -44,8 +44,8 @@ export type Hooks = {
   readonly releaseLease: () => void
   /** Stops this incarnation, with a reason. */
   readonly rejectIncarnation: (reason: string) => void
-  readonly onLeadershipChange: (leads: boolean, nowMs: number) => void
-  readonly configured: (confState: ConfState, entry: Entry | null) => void
+  readonly onLeadershipChange: (isLeader: boolean, nowMs: number) => void
+  readonly onConfigurationChange: (confState: ConfState, entry: Entry | null) => void
 }
 
 export type MemberComponents<T> = {
@@ -53,12 +53,12 @@ export type MemberComponents<T> = {
   readonly leases: Leases
   readonly diskHealth: DiskHealth
   readonly outgoing: OutgoingMessages
-  readonly forward: BatchForwarder<T>
-  readonly leading: LeaderBatcher<T>
+  readonly forwarder: BatchForwarder<T>
+  readonly batcher: LeaderBatcher<T>
   readonly replica: Replica
   readonly candidacy: Candidacy
   readonly leadershipTransfers: LeadershipTransfers
-  readonly stall: DiskStall<T>
+  readonly diskStall: DiskStall<T>
 }
 
 /** Returns all voters, including the outgoing ones of a joint configuration. */
@@ -93,13 +93,13 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
   })
   const sendBatch = (to: number, number: number, section: Uint8Array): boolean =>
     transport.sendBatch(group, to, incarnation, number, section)
-  const forward = new BatchForwarder({
+  const forwarder = new BatchForwarder({
     ...{ id, incarnation, feed, linger, send: sendBatch, resendAfterMs: keepaliveMs },
     onForeignBatch: (batchIncarnation, number) =>
       hooks.rejectIncarnation(foreignBatchMessage(batchIncarnation, number)),
   })
-  const leading: LeaderBatcher<T> = new LeaderBatcher({
-    ...{ id, incarnation, feed, linger, forward },
+  const batcher: LeaderBatcher<T> = new LeaderBatcher({
+    ...{ id, incarnation, feed, linger, forwarder },
     isPaused: () => hooks.joint().inProgress !== null,
     hasUncommitted: () => replica.status.commit < replica.status.lastIndex,
     sendRejection: (to, batchIncarnation, number) =>
@@ -112,7 +112,7 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
       ...{ core: options.core, group, id, log: options.log, machine: options.machine },
       ...{ allowUnsyncedWrites: options.allowUnsyncedWrites, snapshotLogBytes: options.snapshotLogBytes },
       ...{ tickMs, electionTicks, heartbeatTicks: HEARTBEAT_TICKS },
-      source: sourceOf(leading, hooks),
+      source: sourceOf(batcher, hooks),
       transport: { send: (_: number, to: number, m: Uint8Array) => outgoing.send(to, m, hooks.now()) },
     },
     nowMs,
@@ -124,19 +124,19 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
     preferHighest: options.preferHighest ?? false,
     leadsByRequest: options.leadsByRequest ?? (() => false),
     ...{ replica, diskHealth, events, outgoing },
-    pauseProposals: (holding) => {
-      leading.pausedForTransfer = holding
+    pauseProposals: (paused) => {
+      batcher.pausedForTransfer = paused
     },
   })
-  const stall = new DiskStall({
+  const diskStall = new DiskStall({
     ...{
       id,
       group,
       transport,
       feed,
       events,
-      forward,
-      leading,
+      forwarder,
+      batcher,
       diskHealth,
       intervalMs: HEARTBEAT_TICKS * tickMs,
     },
@@ -149,23 +149,23 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
     leases,
     diskHealth,
     outgoing,
-    forward,
-    leading,
+    forwarder,
+    batcher,
     replica,
     candidacy,
     leadershipTransfers,
-    stall,
+    diskStall,
   }
 }
 
 const sourceOf = <T>(
-  leading: LeaderBatcher<T>,
+  batcher: LeaderBatcher<T>,
   hooks: Hooks,
 ): ConstructorParameters<typeof Replica>[0]['source'] => ({
-  nextDueMs: (nowMs) => leading.nextDueMs(nowMs),
-  next: (nowMs) => leading.next(nowMs),
-  proposed: (appended) => leading.proposed(appended),
-  leading: (nowMs) => leading.leading(nowMs),
-  lost: () => leading.lost(),
-  configured: hooks.configured,
+  nextDueMs: (nowMs) => batcher.nextDueMs(nowMs),
+  next: (nowMs) => batcher.next(nowMs),
+  onProposed: (appended) => batcher.onProposed(appended),
+  onBecameLeader: (nowMs) => batcher.onBecameLeader(nowMs),
+  onLostLeadership: () => batcher.onLostLeadership(),
+  onConfigurationChange: hooks.onConfigurationChange,
 })

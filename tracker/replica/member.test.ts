@@ -195,7 +195,7 @@ test('a restarted voter neither votes nor campaigns for one election timeout', a
   // 12 is cut off from the leader and campaigns repeatedly with an up-to-date log. 11 still hears the leader,
   // so it does not vote for 12.
   await c.run(500)
-  old.member.leading.pausedForTransfer = true
+  old.member.batcher.pausedForTransfer = true
   c.partition([old.id], [12])
   await c.run(4000)
   assert.equal(c.leader, old)
@@ -252,17 +252,17 @@ test('a failed leadership transfer reports the reason, and the leader continues'
 
 test('a requested transfer overrides the leadership preference until the membership changes', async () => {
   // The term and target of the last requested transfer.
-  const asked = { term: 0, to: 0 }
+  const request = { term: 0, to: 0 }
   const c = await Cluster.of(THREE, {
     options: {
       preferHighest: true,
-      leadsByRequest: () => c.leader?.id === asked.to && c.leader.member.term > asked.term,
+      leadsByRequest: () => c.leader?.id === request.to && c.leader.member.term > request.term,
     },
   })
   await waitForLeases(c)
   assert.ok(await c.until(() => c.leader?.id === 13), 'the member with the highest preference becomes the leader automatically')
   const leader = c.leader!
-  Object.assign(asked, { term: leader.member.term, to: 11 })
+  Object.assign(request, { term: leader.member.term, to: 11 })
   const moved = leader.member.transfer(11, leader.now)
   await c.run(1000)
   assert.equal(await moved, '')
@@ -345,10 +345,10 @@ test('if a majority cannot write, all members reject changes and keep serving re
   for (const id of [11, 12]) c.nodes.get(id)!.disk.fault = 'full'
   for (const id of THREE) c.submit(id)
   await c.run(1000)
-  const asked = THREE.map((id) => c.submit(id))
+  const request = THREE.map((id) => c.submit(id))
   await c.run(1000)
   assert.deepEqual(
-    asked.map((v) => c.requests.get(v)!.outcome),
+    request.map((v) => c.requests.get(v)!.outcome),
     ['refused', 'refused', 'refused'],
   )
   assert.ok(c.leader !== null, 'the leader keeps its leadership')
@@ -375,7 +375,7 @@ test('a rejected change is never applied when rejections are lost or duplicated'
     c.onFrame = (f) => f.kind !== NOTICE || !drop
     const failing = THREE.filter((id) => id !== c.leader!.id)[0]!
     c.nodes.get(failing)!.disk.fault = 'fails'
-    c.nodes.get(c.leader!.id)!.member.leading.setRejectingChanges(true)
+    c.nodes.get(c.leader!.id)!.member.batcher.setRejectingChanges(true)
     for (let i = 0; i < 20; i++) {
       for (const id of THREE) c.submit(id)
       await c.run(100)

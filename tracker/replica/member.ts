@@ -29,7 +29,7 @@ import { BATCH, type Frame, NOTICE, RAFT, type Stamp } from './transport/frames/
 import { decodeBatch, decodeNotice, NOTICE_REJECTED } from './transport/frames/frame-body.ts'
 
 export class Member<T> {
-  private readonly o: MemberOptions<T>
+  private readonly options: MemberOptions<T>
   private readonly diskHealth: DiskHealth
   private readonly outgoing: OutgoingMessages
   private readonly candidacy: Candidacy
@@ -43,10 +43,10 @@ export class Member<T> {
   private readonly linger: Linger
   private joint: JointExit
   private readonly leadershipTransfers: LeadershipTransfers
-  private readonly stall: DiskStall<T>
+  private readonly diskStall: DiskStall<T>
   readonly leases: Leases
-  readonly forward: BatchForwarder<T>
-  readonly leading: LeaderBatcher<T>
+  readonly forwarder: BatchForwarder<T>
+  readonly batcher: LeaderBatcher<T>
   readonly peers = new Peers()
   readonly events = new EventLog()
   readonly replica: Replica
@@ -54,16 +54,16 @@ export class Member<T> {
   private members: ReadonlySet<number>
   /** True once this member has been removed from the cluster. */
   removed = false
-  private readonly isTooOld = (id: number): boolean => this.peers.isTooOld(id, this.o.clusterVersion?.() ?? 0)
+  private readonly isTooOld = (id: number): boolean => this.peers.isTooOld(id, this.options.clusterVersion?.() ?? 0)
   badMessages = 0
   /** The reason why the cluster rejects this incarnation, or ''. */
   private rejectionReason = ''
 
   /** The log must be open and the state machine restored from its snapshot. */
   constructor(options: MemberOptions<T>, nowMs: number) {
-    this.o = options
+    this.options = options
     this.nowMs = nowMs
-    const wired = wireMember(options, nowMs, {
+    const components = wireMember(options, nowMs, {
       ...{ events: this.events, peers: this.peers, isTooOld: this.isTooOld },
       ...{ now: () => this.nowMs, status: () => this.status },
       joint: () => this.joint,
@@ -72,19 +72,19 @@ export class Member<T> {
         releaseLease: () => this.releaseLease(),
         rejectIncarnation: (reason) => this.rejectIncarnation(reason),
       },
-      onLeadershipChange: (leads, ms) => this.onLeadershipChange(leads, ms),
-      configured: (confState, entry) => this.configured(confState, entry),
+      onLeadershipChange: (isLeader, ms) => this.onLeadershipChange(isLeader, ms),
+      onConfigurationChange: (confState, entry) => this.onConfigurationChange(confState, entry),
     })
-    this.linger = wired.linger
-    this.leases = wired.leases
-    this.diskHealth = wired.diskHealth
-    this.outgoing = wired.outgoing
-    this.forward = wired.forward
-    this.leading = wired.leading
-    this.replica = wired.replica
-    this.candidacy = wired.candidacy
-    this.leadershipTransfers = wired.leadershipTransfers
-    this.stall = wired.stall
+    this.linger = components.linger
+    this.leases = components.leases
+    this.diskHealth = components.diskHealth
+    this.outgoing = components.outgoing
+    this.forwarder = components.forwarder
+    this.batcher = components.batcher
+    this.replica = components.replica
+    this.candidacy = components.candidacy
+    this.leadershipTransfers = components.leadershipTransfers
+    this.diskStall = components.diskStall
     this.status = this.replica.status
     this.joint = new JointExit(this.replica.confState, this.replica.applied)
     this.members = new Set(idsOf(this.replica.confState))
@@ -94,7 +94,7 @@ export class Member<T> {
 
   /** IDs of all other members, including learners. */
   get others(): number[] {
-    return [...this.members].filter((id) => id !== this.o.id)
+    return [...this.members].filter((id) => id !== this.options.id)
   }
 
   get campaigns(): number {
@@ -114,11 +114,11 @@ export class Member<T> {
 
   /** True if changes are rejected because no majority can write to disk. */
   get rejectingChanges(): boolean {
-    return this.stall.rejectingChanges
+    return this.diskStall.rejectingChanges
   }
 
   /** True while a leadership transfer is in progress. */
-  get transferring(): boolean {
+  get isTransferring(): boolean {
     return this.leadershipTransfers.inProgress
   }
 
@@ -150,17 +150,17 @@ export class Member<T> {
     this.nowMs = nowMs
     this.replica.tick(nowMs)
     this.refreshStatus()
-    this.stall.updateRejecting(this.replica.confState, this.status.term, nowMs)
+    this.diskStall.updateRejecting(this.replica.confState, this.status.term, nowMs)
     this.maybeCampaign()
     this.leadershipTransfers.runOnce(this.status, nowMs)
-    if (!this.appended) this.forward.runOnce(nowMs)
+    if (!this.appended) this.forwarder.runOnce(nowMs)
     this.appended = false
     this.iterationStartMs = nowMs
-    const did = this.replica.runOnce(nowMs)
+    const didWork = this.replica.runOnce(nowMs)
     this.outgoing.release(nowMs)
     this.refreshStatus()
-    this.o.transport.flush()
-    return did
+    this.options.transport.flush()
+    return didWork
   }
 
   /** Completes the last turn once its write is on disk. */
@@ -170,12 +170,12 @@ export class Member<T> {
     this.linger.recordCycle(nowMs - this.iterationStartMs)
     this.replica.finish(nowMs)
     if (installed !== null) {
-      this.forward.restored()
+      this.forwarder.onSnapshotRestored()
       this.events.add(nowMs, 'snapshot installed', this.status.term, 0, String(installed.index))
     }
     this.refreshStatus()
-    this.forward.runOnce(nowMs, true)
-    this.o.transport.flush()
+    this.forwarder.runOnce(nowMs, true)
+    this.options.transport.flush()
   }
 
   /** Returns the time at which `turn` next has work, unless input arrives first. */
@@ -184,7 +184,7 @@ export class Member<T> {
     return Math.min(
       this.replica.nextDueMs(nowMs),
       this.outgoing.dueMs,
-      this.forward.nextDueMs(nowMs),
+      this.forwarder.nextDueMs(nowMs),
       campaignMs,
     )
   }
@@ -193,7 +193,7 @@ export class Member<T> {
    * Returns true if new changes would have to wait anyway, for a message from another member or until `due`.
    */
   isWaitingForRound(nowMs: number): boolean {
-    return this.replica.isLeader ? nowMs < this.leading.roundEndsMs : this.forward.isWaitingForRound
+    return this.replica.isLeader ? nowMs < this.batcher.roundEndsMs : this.forwarder.isWaitingForRound
   }
 
   /**
@@ -219,12 +219,12 @@ export class Member<T> {
     if (frame.kind === BATCH) {
       const batch = decodeBatch(frame.body)
       // Ignore batches from removed members. A late one would recreate the member's state in every table.
-      if (batch === null || !this.members.has(from)) this.leading.malformedSections++
-      else this.leading.receive(frame.term, from, batch.incarnation, batch.number, batch.section)
+      if (batch === null || !this.members.has(from)) this.batcher.malformedSections++
+      else this.batcher.receive(frame.term, from, batch.incarnation, batch.number, batch.section)
     } else if (frame.kind === NOTICE) {
       const n = decodeNotice(frame.body)
       if (n?.verdict === NOTICE_REJECTED && from === this.status.leader)
-        this.forward.onRejection(frame.term, n.incarnation, epochOf(n.number), numberOf(n.number))
+        this.forwarder.onRejection(frame.term, n.incarnation, epochOf(n.number), numberOf(n.number))
     }
     this.updateFromFrame(frame)
   }
@@ -235,7 +235,7 @@ export class Member<T> {
     const { nowMs } = this
     if (this.candidacy.shouldIgnore(type, nowMs)) return false
     if (type === MSG_SNAP) {
-      this.o.snapshots?.onSnapshotMessage(frame.from, frame.body)
+      this.options.snapshots?.onSnapshotMessage(frame.from, frame.body)
       return false
     }
     if (type === MSG_HEARTBEAT) this.rejectIncarnation(checkHeartbeatCommit(frame.body, this.status))
@@ -243,8 +243,8 @@ export class Member<T> {
     if (type === MSG_APP && frame.body.length >= EMPTY_APPEND_BYTES) this.appended = true
     const stepped = this.replica.step(frame.body, nowMs)
     if (!stepped.ok && stepped.code !== 'step-peer-not-found') this.badMessages++
-    if (this.stall.failing && type === MSG_HEARTBEAT && frame.term === this.status.term)
-      this.stall.respondToHeartbeat(frame.from, frame.term)
+    if (this.diskStall.failing && type === MSG_HEARTBEAT && frame.term === this.status.term)
+      this.diskStall.respondToHeartbeat(frame.from, frame.term)
     return true
   }
 
@@ -262,7 +262,7 @@ export class Member<T> {
 
   /** Fills in this member's header fields of a frame to `to`. */
   stamp(to: number, stamp: Stamp): void {
-    stamp.diskFailing = this.stall.failing
+    stamp.diskFailing = this.diskStall.failing
     this.leases.stamp(to, stamp, this.status, this.nowMs)
   }
 
@@ -276,7 +276,7 @@ export class Member<T> {
       applied,
       confState,
       ownTermApplied: isLeader,
-      transferred: leadershipTransfers.timeoutNowSent,
+      timeoutNowSent: leadershipTransfers.timeoutNowSent,
       readsAllowed,
     })
   }
@@ -303,20 +303,20 @@ export class Member<T> {
     if (status.leader !== was.leader) {
       if (status.leader === 0)
         events.add(nowMs, 'leader lost', status.term, was.leader, peers.describeSilence(was.leader, nowMs))
-      else events.add(nowMs, status.leader === this.o.id ? 'elected' : 'leader', status.term, status.leader)
+      else events.add(nowMs, status.leader === this.options.id ? 'elected' : 'leader', status.term, status.leader)
     }
     this.candidacy.setLeader(status.leader)
-    this.forward.setLeader(status.term, status.role === 'follower' ? status.leader : 0)
+    this.forwarder.setLeader(status.term, status.role === 'follower' ? status.leader : 0)
   }
 
-  private onLeadershipChange(leads: boolean, nowMs: number): void {
+  private onLeadershipChange(isLeader: boolean, nowMs: number): void {
     this.joint.forget()
-    this.leadershipTransfers.onBecameLeader(leads ? nowMs : Number.POSITIVE_INFINITY)
-    this.o.onLeading?.(leads)
+    this.leadershipTransfers.onBecameLeader(isLeader ? nowMs : Number.POSITIVE_INFINITY)
+    this.options.onLeading?.(isLeader)
   }
 
   private campaignAt(): number {
-    if (this.stall.failing || this.removed || this.replica.installing !== null)
+    if (this.diskStall.failing || this.removed || this.replica.installing !== null)
       return Number.POSITIVE_INFINITY
     return this.candidacy.nextCampaignMs(() => votersOf(this.replica.confState), this.nowMs)
   }
@@ -324,7 +324,7 @@ export class Member<T> {
   private maybeCampaign(): void {
     if (this.status.role === 'leader' || this.nowMs < this.campaignAt()) return
     if (this.candidacy.recordCampaign(this.nowMs))
-      this.events.add(this.nowMs, 'campaign', this.status.term, this.o.id)
+      this.events.add(this.nowMs, 'campaign', this.status.term, this.options.id)
     this.replica.campaign()
     this.refreshStatus()
   }
@@ -346,28 +346,28 @@ export class Member<T> {
   /** Must be called periodically while the log has failed and not yet recovered. */
   onDiskStalled(nowMs: number): void {
     this.nowMs = nowMs
-    this.stall.begin(this.status.term, nowMs, this.o.log.failed?.message ?? '')
-    this.stall.updateRejecting(this.replica.confState, this.status.term, nowMs)
+    this.diskStall.begin(this.status.term, nowMs, this.options.log.failed?.message ?? '')
+    this.diskStall.updateRejecting(this.replica.confState, this.status.term, nowMs)
     this.refreshStatus()
-    this.stall.runOnce(this.status, nowMs)
+    this.diskStall.runOnce(this.status, nowMs)
   }
 
   /** Called when the log has recovered and the failed write is complete. `finish` follows. */
   onDiskRecovered(nowMs: number): void {
     this.nowMs = nowMs
-    this.stall.end(this.status.term, nowMs)
+    this.diskStall.end(this.status.term, nowMs)
   }
 
   /** Reports timed-out changes as unknown. Must be called periodically. */
   abandonTimedOut(nowMs: number): void {
-    this.forward.abandon(nowMs - this.o.requestTimeoutMs)
+    this.forwarder.abandon(nowMs - this.options.requestTimeoutMs)
   }
 
   /**
    * Called when the connection to `member` is established. Earlier batches may have been lost and are resent.
    */
   connected(member: number): void {
-    if (member === this.status.leader) this.forward.resendAll()
+    if (member === this.status.leader) this.forwarder.resendAll()
   }
 
   /** Called when `member` has restarted. */
@@ -406,24 +406,24 @@ export class Member<T> {
     return outcome
   }
 
-  private configured(confState: ConfState, entry: Entry | null): void {
-    const was = this.members.has(this.o.id)
+  private onConfigurationChange(confState: ConfState, entry: Entry | null): void {
+    const was = this.members.has(this.options.id)
     this.members = new Set(idsOf(confState))
-    const is = this.members.has(this.o.id)
+    const is = this.members.has(this.options.id)
     if (was && !is && entry !== null) this.leave(this.nowMs)
     if (is) this.removed = false
     if (entry !== null) this.leadershipTransfers.onMembershipChange()
-    this.leading.retainOnly(this.members)
+    this.batcher.retainOnly(this.members)
     if (entry === null) this.joint = new JointExit(confState, this.replica.applied)
-    else this.joint.configured(confState, entry.index)
-    this.o.onConfState?.(confState, entry)
+    else this.joint.onConfigurationChange(confState, entry.index)
+    this.options.onConfState?.(confState, entry)
   }
 
   /** Marks this member as permanently removed, as reported by the log or by another member. */
   leave(nowMs: number): void {
     if (this.removed) return
     this.removed = true
-    this.events.add(nowMs, 'removed', this.status.term, this.o.id)
+    this.events.add(nowMs, 'removed', this.status.term, this.options.id)
     this.renewLease()
   }
 }

@@ -23,7 +23,7 @@ export type OutgoingMessagesOptions = {
 }
 
 export class OutgoingMessages {
-  private readonly o: OutgoingMessagesOptions
+  private readonly options: OutgoingMessagesOptions
   private readonly held = new Map<number, Uint8Array>()
   private heldMs = Number.POSITIVE_INFINITY
   private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
@@ -31,7 +31,7 @@ export class OutgoingMessages {
   mergedCommitNotifications = 0
 
   constructor(options: OutgoingMessagesOptions) {
-    this.o = options
+    this.options = options
   }
 
   /** Sends or delays a message. `message` is a view that is valid only during the call. */
@@ -41,30 +41,30 @@ export class OutgoingMessages {
         if (message.length < EMPTY_APPEND_BYTES && messageInfo(message)?.entries === 0) {
           if (this.held.has(to)) this.mergedCommitNotifications++
           this.held.set(to, Uint8Array.from(message))
-          this.heldMs = Math.min(this.heldMs, nowMs + this.o.linger.ms)
+          this.heldMs = Math.min(this.heldMs, nowMs + this.options.linger.ms)
           return
         }
         // Dropping the append is safe, because Raft retransmits.
-        if (!this.o.canSendEntries(to)) return
+        if (!this.options.canSendEntries(to)) return
         // Every append carries the current commit index, so the delayed one is redundant.
         if (this.held.delete(to)) this.mergedCommitNotifications++
         break
       case MSG_SNAP:
-        this.o.snapshot(to, message)
+        this.options.snapshot(to, message)
         return
       case MSG_VOTE_RESP:
-        if (messageInfo(message)?.reject === false) this.o.onVoteGranted(to)
+        if (messageInfo(message)?.reject === false) this.options.onVoteGranted(to)
         break
       case MSG_TIMEOUT_NOW:
         this.lastTimeoutNow = { to, message: Uint8Array.from(message) }
-        this.o.releaseLease(to)
+        this.options.releaseLease(to)
     }
-    this.o.send(to, message)
+    this.options.send(to, message)
   }
 
   /** Resends the last TimeoutNow, which may have been lost. */
   resendTimeoutNow(): void {
-    if (this.lastTimeoutNow !== null) this.o.send(this.lastTimeoutNow.to, this.lastTimeoutNow.message)
+    if (this.lastTimeoutNow !== null) this.options.send(this.lastTimeoutNow.to, this.lastTimeoutNow.message)
   }
 
   /** Discards all delayed messages. Called when the term changes. */
@@ -80,7 +80,7 @@ export class OutgoingMessages {
 
   release(nowMs: number): void {
     if (nowMs < this.heldMs) return
-    for (const [to, message] of this.held) this.o.send(to, message)
+    for (const [to, message] of this.held) this.options.send(to, message)
     this.held.clear()
     this.heldMs = Number.POSITIVE_INFINITY
   }

@@ -32,7 +32,7 @@ export type LeadershipTransfersOptions = {
 }
 
 export class LeadershipTransfers {
-  private readonly o: LeadershipTransfersOptions
+  private readonly options: LeadershipTransfersOptions
   private current: { readonly transfer: LeadershipTransfer; readonly done: (reason: string) => void } | null =
     null
   private timeoutNowSentMs = 0
@@ -47,7 +47,7 @@ export class LeadershipTransfers {
   timeoutNowSent = false
 
   constructor(options: LeadershipTransfersOptions) {
-    this.o = options
+    this.options = options
   }
 
   get inProgress(): boolean {
@@ -74,7 +74,7 @@ export class LeadershipTransfers {
    * otherwise with the reason.
    */
   transfer(to: number, nowMs: number): Promise<string> {
-    const { replica, diskHealth, id } = this.o
+    const { replica, diskHealth, id } = this.options
     if (!replica.isLeader) return Promise.resolve('this member is not the leader')
     if (this.current !== null) return Promise.resolve('a leadership transfer is already in progress')
     const target = to === 0 ? this.successor(nowMs) : to
@@ -86,10 +86,10 @@ export class LeadershipTransfers {
   }
 
   private begin(target: number, nowMs: number): Promise<string> {
-    const { replica, events, timeoutMs } = this.o
+    const { replica, events, timeoutMs } = this.options
     const { term } = replica.status
     const transfer = new LeadershipTransfer(target, term, nowMs + timeoutMs)
-    this.o.pauseProposals(true)
+    this.options.pauseProposals(true)
     events.add(nowMs, 'transfer', term, target)
     return new Promise((done) => {
       this.current = { transfer, done }
@@ -98,7 +98,7 @@ export class LeadershipTransfers {
 
   /** Returns the best transfer target, or 0 if no member is eligible. */
   successor(nowMs: number): number {
-    const { id, replica, diskHealth, preference } = this.o
+    const { id, replica, diskHealth, preference } = this.options
     const fit = (other: number): boolean => diskHealth.isReady(other, nowMs)
     return successor(id, replica.status.lastIndex, MAX_SUCCESSOR_LAG, replica.progress(), fit, preference)
   }
@@ -109,7 +109,7 @@ export class LeadershipTransfers {
       this.startAutomaticTransfer(nowMs)
       return
     }
-    const { replica, outgoing, events, keepaliveMs } = this.o
+    const { replica, outgoing, events, keepaliveMs } = this.options
     const { transfer, done } = this.current
     const step = transfer.step({
       nowMs,
@@ -130,7 +130,7 @@ export class LeadershipTransfers {
       outgoing.resendTimeoutNow()
     } else {
       this.current = null
-      this.o.pauseProposals(false)
+      this.options.pauseProposals(false)
       const reason = step.kind === 'failed' ? step.reason : ''
       if (reason !== '') events.add(nowMs, 'transfer failed', status.term, transfer.to, reason)
       done(reason)
@@ -138,7 +138,7 @@ export class LeadershipTransfers {
   }
 
   private startAutomaticTransfer(nowMs: number): void {
-    const { replica, preference, preferHighest, id, keepaliveMs } = this.o
+    const { replica, preference, preferHighest, id, keepaliveMs } = this.options
     if (!replica.isLeader) return
     // Any earlier target has this configuration in its log and is no longer a voter, so it cannot campaign.
     if (this.timeoutNowSent && replica.isSoleVoter) this.timeoutNowSent = false
@@ -150,7 +150,7 @@ export class LeadershipTransfers {
       return
     }
     if (!preferHighest || nowMs < this.preferenceCheckedMs + PREFERENCE_DELAY_KEEPALIVES * keepaliveMs) return
-    this.leadsByRequest ||= this.requestApplies && this.o.leadsByRequest()
+    this.leadsByRequest ||= this.requestApplies && this.options.leadsByRequest()
     if (this.leadsByRequest) return
     this.preferenceCheckedMs = nowMs
     const to = this.successor(nowMs)

@@ -53,7 +53,7 @@ export const bootstrapRecordAt = (
 export const simulatedBootstrap = (
   environment: NodeEnvironment,
   log: LogStore,
-  query: (address: string, question: Uint8Array) => Promise<Uint8Array>,
+  query: (address: string, query: Uint8Array) => Promise<Uint8Array>,
   pause: (ms: number) => Promise<void>,
 ): Newborn =>
   new Newborn({

@@ -73,7 +73,7 @@ export class Checkers {
   rateLimited = 0
   /** Number of committed changes. */
   changes = 0
-  private readonly o: CheckerOptions
+  private readonly options: CheckerOptions
   private readonly memberStates: MemberState[] = []
   private readonly history = new Map<number, HistoryEntry>()
   private readonly order: number[] = []
@@ -94,7 +94,7 @@ export class Checkers {
   private readonly peers = new Uint16Array(9 * MAX_PEERS)
 
   constructor(options: CheckerOptions) {
-    this.o = options
+    this.options = options
   }
 
   private memberState(number: number): MemberState {
@@ -109,7 +109,7 @@ export class Checkers {
   }
 
   /** Records a member's Raft ID, and checks that it is stable and unique. */
-  identified(number: number, id: number): void {
+  onIdentified(number: number, id: number): void {
     const memberState = this.memberState(number)
     if (memberState.id !== 0 && memberState.id !== id)
       this.fail(`m${number} changed its member ID from ${memberState.id} to ${id}`)
@@ -197,7 +197,7 @@ export class Checkers {
   }
 
   private role(number: number, role: string, term: number, leader: number): void {
-    this.o.trace.note(number, 'role', ROLES.indexOf(role as 'leader'), term, leader)
+    this.options.trace.note(number, 'role', ROLES.indexOf(role as 'leader'), term, leader)
     if (role !== 'leader') return
     const other = this.leaders.get(term)
     if (other !== undefined && other !== number)
@@ -231,7 +231,7 @@ export class Checkers {
     }
     memberState.applied++
     memberState.model.apply(entry)
-    this.o.trace.note(number, 'apply', index, term, entry.crc)
+    this.options.trace.note(number, 'apply', index, term, entry.crc)
     if (index % COMPARE_EVERY === 0) this.compare(number, memberState, index)
   }
 
@@ -267,7 +267,7 @@ export class Checkers {
     const mine = digest(memberState.store!)
     const other = this.digests.get(index)
     this.digests.set(index, mine)
-    this.o.trace.note(number, 'digest', index, mine)
+    this.options.trace.note(number, 'digest', index, mine)
     if (other !== undefined && other !== mine)
       this.fail(`tables differ at entry ${index}: m${number} has a different digest than the other members`)
     this.recount(number, memberState)
@@ -276,7 +276,7 @@ export class Checkers {
   private recount(number: number, memberState: MemberState): void {
     const announcer = new Announcer(memberState.store!, 1)
     const { words, peers } = this
-    for (const swarm of this.o.swarms) {
+    for (const swarm of this.options.swarms) {
       words.fill(0)
       words[0] = PUT | SEEDER | (1 << 16)
       words[1] = 0x01010101
@@ -287,7 +287,7 @@ export class Checkers {
       const mismatch = this.findMismatch(memberState.model, swarm[0]!, listed, counts, null)
       if (mismatch !== null) this.fail(`m${number} at entry ${memberState.model.index}: ${mismatch}`)
     }
-    const mismatch = this.o.expires ? null : memberState.model.account.findMismatch(memberState.store!)
+    const mismatch = this.options.expires ? null : memberState.model.account.findMismatch(memberState.store!)
     if (mismatch !== null) this.fail(`m${number} at entry ${memberState.model.index}: ${mismatch}`)
   }
 
@@ -310,10 +310,10 @@ export class Checkers {
       for (const [peer, { v6 }] of wanted) {
         if (set.has(peer) || peer === requester?.peer || (requester !== null && requester.v6 !== v6)) continue
         const last = model.last.get(`${swarm} ${peer}`)!
-        if (!this.o.expires || model.timeMs - last.timeMs < this.o.peerLifetimeMs) return `${peer} is missing`
+        if (!this.options.expires || model.timeMs - last.timeMs < this.options.peerLifetimeMs) return `${peer} is missing`
       }
     }
-    if (this.o.expires) return null
+    if (this.options.expires) return null
     const real = model.model.counts(String(swarm))
     if (counts.seeders === real.seeders && counts.leechers === real.leechers) return null
     return (
@@ -324,7 +324,7 @@ export class Checkers {
 
   /** Registers a new client operation. */
   registerRequest(operation: Omit<Operation, 'requestedMs' | 'respondedMs' | 'records'>): Operation {
-    const whole = { ...operation, requestedMs: this.o.now(), respondedMs: Number.POSITIVE_INFINITY, records: [] }
+    const whole = { ...operation, requestedMs: this.options.now(), respondedMs: Number.POSITIVE_INFINITY, records: [] }
     this.operations.set(whole.transaction, whole)
     return whole
   }
@@ -366,7 +366,7 @@ export class Checkers {
   private recordReflected(index: number): void {
     const last = this.reflected.at(-1)!
     if (index <= last.index) return
-    const ms = this.o.now()
+    const ms = this.options.now()
     if (ms === last.ms) last.index = index
     else this.reflected.push({ ms, index })
   }
@@ -390,14 +390,14 @@ export class Checkers {
       this.highestResponseTerm = Math.max(this.highestResponseTerm, term)
     }
     // A leader must reflect everything acknowledged before the request. A follower may lag by one lease.
-    const since = term > 0 ? operation.requestedMs : Math.min(operation.requestedMs, this.o.now() - this.o.maxStalenessMs)
+    const since = term > 0 ? operation.requestedMs : Math.min(operation.requestedMs, this.options.now() - this.options.maxStalenessMs)
     if (model.index < this.reflectedBy(since))
       this.fail(
         `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.reflectedBy(since)}`,
       )
     if (action === 1) this.checkAnnounce(name, model, operation, b)
     else this.checkScrape(name, model, operation, b)
-    operation.respondedMs = Math.min(operation.respondedMs, this.o.now())
+    operation.respondedMs = Math.min(operation.respondedMs, this.options.now())
   }
 
   private checkAnnounce(name: string, model: ReferenceModel, operation: Operation, b: Buffer): void {
@@ -407,7 +407,7 @@ export class Checkers {
     // member may have reverted it.
     const peer = model.model.swarms.get(String(swarm))?.peers.get(operation.peer)
     const matchesModel = operation.leave
-      ? peer === undefined || this.o.expires
+      ? peer === undefined || this.options.expires
       : peer !== undefined && peer.seeder === operation.seeder
     const committed = operation.records.some((index) => index <= model.index)
     if (operation.isFlood === true) {
@@ -460,7 +460,7 @@ export class Checkers {
       const mismatch = this.findMismatch(model, swarm, null, counts, null)
       if (mismatch !== null) this.fail(`${name}: ${mismatch}`)
       const completed = model.model.counts(String(swarm)).completed
-      if (!this.o.expires && b.readUInt32BE(at + 4) !== completed)
+      if (!this.options.expires && b.readUInt32BE(at + 4) !== completed)
         this.fail(`${name}: counted ${b.readUInt32BE(at + 4)} completed downloads, expected ${completed}`)
     })
   }
@@ -471,7 +471,7 @@ export class Checkers {
    */
   checkFinalState(numbers: readonly number[], acknowledged: ByteTotals): void {
     const { down, up } = this.globalModel.account.sums
-    if (!this.o.expires && (down < acknowledged.down || up < acknowledged.up))
+    if (!this.options.expires && (down < acknowledged.down || up < acknowledged.up))
       this.fail(
         `the passkey has ${down} bytes downloaded and ${up} uploaded, but ${acknowledged.down} and ${acknowledged.up} were acknowledged`,
       )

@@ -59,14 +59,14 @@ export class Cluster {
   hasPendingWork = false
   /** If true, upgrade restarts are postponed. */
   postponeUpgrades = false
-  private readonly o: ClusterOptions
+  private readonly options: ClusterOptions
   private readonly bootstrap: BootstrapRecord
   private readonly initial: readonly { readonly name: string; readonly address: string }[]
   private readonly internet: Network<() => void>
   private readonly memberSeeds: Random
 
   constructor(options: ClusterOptions) {
-    this.o = options
+    this.options = options
     this.random = new Random(options.seed)
     const { random, clock } = this
     this.trace = new Trace(() => clock.now(), options.print)
@@ -99,7 +99,7 @@ export class Cluster {
       random,
       trace: this.trace,
       end: (number) => this.node(number),
-      deliver: (from, to, frame, member) => this.arrive(from, to, frame, member),
+      deliver: (from, to, frame, member) => this.deliverDatagram(from, to, frame, member),
       signalPendingWork: () => {
         this.hasPendingWork = true
       },
@@ -110,9 +110,9 @@ export class Cluster {
   addNode(name: string, joins: boolean, copy: VirtualDisk | null = null): SimulatedNode | null {
     if (this.nodes.length >= MAX_NODES) return null
     const number = this.nodes.length + 1
-    const clock = this.drawClock()
+    const clock = this.createClock()
     const time = this.diskTime(() => node)
-    const disk = copy?.copy(time) ?? new VirtualDisk(time, this.random.fork(), this.o.pace)
+    const disk = copy?.copy(time) ?? new VirtualDisk(time, this.random.fork(), this.options.diskSpeed)
     const node: SimulatedNode = {
       number,
       name,
@@ -123,7 +123,7 @@ export class Cluster {
       frontEnd: null,
       startCount: 0,
       // A copy runs the newest version, which may have written its disk.
-      upgradedMs: copy === null ? drawUpgrade(this.random, this.o.upgrades, joins) : 0,
+      upgradedMs: copy === null ? drawUpgrade(this.random, this.options.upgrades, joins) : 0,
       lost: false,
       stopping: false,
       copied: false,
@@ -137,7 +137,7 @@ export class Cluster {
 
   private upgrade(number: number): void {
     if (this.postponeUpgrades) this.clock.after(RESTART_DELAY_MS, () => this.upgrade(number))
-    else this.finish(number)
+    else this.stopGracefully(number)
   }
 
   /** Starts a new replica that joins the cluster. With a lost member's name, it replaces that member. */
@@ -149,9 +149,9 @@ export class Cluster {
   }
 
   /** Creates a node's clock with a random origin and drift. */
-  private drawClock(): MemberClock {
-    const { random, o } = this
-    return new MemberClock(this.clock, random.below(2 ** 20), 1 + o.drift * (2 * random.unit() - 1))
+  private createClock(): MemberClock {
+    const { random, options } = this
+    return new MemberClock(this.clock, random.below(2 ** 20), 1 + options.drift * (2 * random.unit() - 1))
   }
 
   /**
@@ -203,9 +203,9 @@ export class Cluster {
     return more
   }
 
-  private arrive(from: number, to: number, frame: Frame, member: Member): void {
+  private deliverDatagram(from: number, to: number, frame: Frame, member: Member): void {
     const node = this.node(to)
-    this.whenAwake(node, () => {
+    this.runWhenResumed(node, () => {
       if (node.member !== member) return
       this.trace.note(to, 'receive', from, ...frame.label)
       member.receive(from, frame)
@@ -219,7 +219,7 @@ export class Cluster {
     if (frontEnd === null) return
     const view = new DataView(datagram.bytes.buffer, datagram.bytes.byteOffset)
     this.trace.note(to, 'request', client, view.getUint32(8), view.getUint32(12))
-    this.whenAwake(node, () => frontEnd.receive(datagram))
+    this.runWhenResumed(node, () => frontEnd.receive(datagram))
   }
 
   private onResponse(node: SimulatedNode, to: Endpoint, bytes: Uint8Array): void {
@@ -232,11 +232,11 @@ export class Cluster {
     const client = clientOfTransaction(transaction)
     this.trace.note(number, 'answer', client, action, transaction, member.applied)
     this.checkers.checkResponse(number, member.isLeader ? member.term : 0, bytes)
-    const speaker = this.clients[client - 1] ?? this.floodClients.get(client)!
-    this.internet.send(number, CLIENTS_FROM + client, () => speaker.receive(number, to, bytes))
+    const source = this.clients[client - 1] ?? this.floodClients.get(client)!
+    this.internet.send(number, CLIENTS_FROM + client, () => source.receive(number, to, bytes))
   }
 
-  private whenAwake(node: SimulatedNode, run: () => void): void {
+  private runWhenResumed(node: SimulatedNode, run: () => void): void {
     if (node.clock.standing) node.waiting.push(run)
     else run()
   }
@@ -261,9 +261,9 @@ export class Cluster {
   }
 
   /** Returns the addresses of all members except one, as DNS would. */
-  private addresses(but: number): string[] {
+  private addresses(except: number): string[] {
     return this.members()
-      .filter((n) => n !== but)
+      .filter((n) => n !== except)
       .map(addressOfMember)
   }
 
@@ -288,7 +288,7 @@ export class Cluster {
   start(number: number): void {
     const node = this.node(number)
     if (node.member !== null || node.lost) return
-    const { trace, o } = this
+    const { trace, options } = this
     const startCount = ++node.startCount
     trace.note(number, 'start', startCount)
     const store = new Store(allocate(LIMITS, true))
@@ -298,7 +298,7 @@ export class Cluster {
     const { clock } = node
     const mine = (): boolean => node.startCount === startCount && node.member !== null
     const frontEnd = new FrontEnd({
-      ...{ clock, store, control, producer, canary: o.canary, changesPerSecond: o.changesPerSecond },
+      ...{ clock, store, control, producer, canary: options.canary, changesPerSecond: options.changesPerSecond },
       seed: this.memberSeeds.word() | 0,
       responded: (to, bytes) => this.onResponse(node, to, bytes),
       pendingCommits: (...of) => this.checkers.pendingCommits(number, ...of),
@@ -307,30 +307,30 @@ export class Cluster {
     const disk = simulatedLogDisk(node.disk, `m${number}`)
     node.frontEnd = frontEnd
     this.hasPendingWork = true
-    node.member = o.start({
+    node.member = options.start({
       number,
       startCount,
       name: node.name,
       address: addressOfMember(this.connections.addressOwner(number)),
       initialMembers: node.joins ? [] : this.initial,
       join: node.joins ? this.addresses(number) : null,
-      maxVoters: o.maxVoters,
+      maxVoters: options.maxVoters,
       maxClusterVersion: maxClusterVersionAt(node.upgradedMs, this.clock.now()),
       createBootstrapRecord: (clusterId, clusterVersion) => bootstrapRecordAt(this.bootstrap, clusterId, clusterVersion),
-      identified: (id) => mine() && !node.copied && this.checkers.identified(number, id),
-      core: o.core,
+      onIdentified: (id) => mine() && !node.copied && this.checkers.onIdentified(number, id),
+      core: options.core,
       clock,
-      disk: canaryDisk(o.canary, disk),
+      disk: canaryDisk(options.canary, disk),
       store,
       control,
       producers: frontEnd.producers,
-      snapshotLogBytes: o.snapshotLogBytes,
-      ...{ preferHighest: o.preferHighest, restores: this.restores, passkeys: this.passkeys },
+      snapshotLogBytes: options.snapshotLogBytes,
+      ...{ preferHighest: options.preferHighest, restores: this.restores, passkeys: this.passkeys },
       random: this.memberSeeds.fork(),
-      breaks: (from, channel) => mine() && this.connections.network.break(from, number, channel),
+      breakConnection: (from, channel) => mine() && this.connections.network.break(from, number, channel),
       isDown: (to, channel) => this.connections.isDown(number, to, channel),
       observer: node.copied ? this.checkers.copyObserver(number) : this.checkers.observer(number, startCount, store),
-      canary: o.canary,
+      canary: options.canary,
       note: (kind, ...numbers) => trace.note(number, kind, ...numbers),
       send: (to, frame) => mine() && this.connections.send(number, to, frame),
       wakeFrontEnd: () => frontEnd.wake(),
@@ -341,7 +341,7 @@ export class Cluster {
       stopped: () => {
         if (!mine()) return
         trace.note(number, 'stopped')
-        this.down(node, 'process')
+        this.tearDown(node, 'process')
         this.clock.after(RESTART_DELAY_MS, () => this.start(number))
       },
     })
@@ -352,13 +352,13 @@ export class Cluster {
       error instanceof BootstrapError ? /^member (\d+) .* was removed by/.exec(error.message) : null
     if (gone !== null && this.checkers.wasRemoved(Number(gone[1]))) {
       this.trace.note(node.number, 'removed')
-      this.down(node, 'process')
+      this.tearDown(node, 'process')
       node.lost = true
       return
     }
-    if (error instanceof IncarnationRejected && (node.copied || this.o.canary !== null)) {
+    if (error instanceof IncarnationRejected && (node.copied || this.options.canary !== null)) {
       this.trace.note(node.number, 'refused')
-      this.down(node, 'process')
+      this.tearDown(node, 'process')
       node.lost = true
       return
     }
@@ -368,17 +368,17 @@ export class Cluster {
       return
     }
     this.trace.note(node.number, 'exit')
-    this.down(node, 'process')
+    this.tearDown(node, 'process')
     this.clock.after(RESTART_DELAY_MS, () => this.start(node.number))
   }
 
   /** Stops a node gracefully, as for an upgrade. It is restarted shortly after it has stopped. */
-  finish(number: number): void {
+  stopGracefully(number: number): void {
     const { member } = this.node(number)
     if (member === null) return
     this.trace.note(number, 'stopping')
     this.node(number).stopping = true
-    member.finish()
+    member.stopGracefully()
     this.hasPendingWork = true
   }
 
@@ -387,11 +387,11 @@ export class Cluster {
     const node = this.node(number)
     if (node.member === null) return
     this.trace.note(number, 'crash', how === 'power' ? 1 : 0)
-    this.down(node, how)
+    this.tearDown(node, how)
   }
 
   /** Tears down a node's process and simulates the crash on its disk. */
-  down(node: SimulatedNode, how: Crash): void {
+  tearDown(node: SimulatedNode, how: Crash): void {
     node.member?.stop()
     node.member = null
     node.stopping = false
@@ -399,14 +399,14 @@ export class Cluster {
     node.waiting = []
     for (const other of this.nodes) {
       other.member?.broken(node.number, BULK)
-      if (how === 'process') other.member?.left(node.number)
+      if (how === 'process') other.member?.onProcessExit(node.number)
     }
     this.connections.returnAddresses(node.number)
     node.disk = node.disk.crash(how)
     this.hasPendingWork = true
     node.clock.clear()
     // After a reboot, the monotonic clock has a new origin.
-    if (how === 'power') node.clock = this.drawClock()
+    if (how === 'power') node.clock = this.createClock()
     else if (node.clock.standing) node.clock.goOn()
   }
 
@@ -414,7 +414,7 @@ export class Cluster {
   loseDisk(number: number): void {
     const node = this.node(number)
     this.trace.note(number, 'lostDisk')
-    this.down(node, 'power')
+    this.tearDown(node, 'power')
     node.lost = true
   }
 
@@ -450,7 +450,7 @@ export class Cluster {
   }
 
   setDiskSpeed(number: number, factor: number): void {
-    const { syncMs, syncJitterMs } = this.o.pace
+    const { syncMs, syncJitterMs } = this.options.diskSpeed
     this.node(number).disk.pace = { syncMs: syncMs * factor, syncJitterMs: syncJitterMs * factor }
     this.trace.note(number, 'diskPace', syncMs * factor)
   }

@@ -27,25 +27,25 @@ export type ConnectionsOptions = {
 
 export class Connections {
   readonly network: Network<Frame>
-  private readonly o: ConnectionsOptions
+  private readonly options: ConnectionsOptions
   /** The process that each connection message was addressed to when it was sent. */
   private readonly receivers = new WeakMap<Frame, Member | null>()
   /** Maps a node's number to the copy that has taken over its address. */
-  private readonly taken = new Map<number, number>()
+  private readonly takenAddresses = new Map<number, number>()
   private readonly dialing = new Set<number>()
   /** Connections that are broken and being redialed. */
   private readonly down = new Set<string>()
 
   constructor(options: ConnectionsOptions) {
-    this.o = options
+    this.options = options
     const { clock, random, trace } = options
     this.network = new Network<Frame>(clock, random, {
       deliver: (from, to, frame) => this.arrive(from, to, frame),
       broken: (from, to, channel) => this.broken(from, to, channel),
-      fate: (fate, from, to, frame) => {
-        if (fate === 'waits') trace.note(from, 'send', to, ...frame.label)
-        else if (fate === 'repeated') trace.note(from, 'repeated', to, ...frame.label)
-        else if (fate !== 'delivered') trace.note(from, 'lost', to, ...frame.label)
+      fate: (outcome, from, to, frame) => {
+        if (outcome === 'waits') trace.note(from, 'send', to, ...frame.label)
+        else if (outcome === 'repeated') trace.note(from, 'repeated', to, ...frame.label)
+        else if (outcome !== 'delivered') trace.note(from, 'lost', to, ...frame.label)
       },
     })
     this.network.weather = RELIABLE_CONDITIONS
@@ -55,7 +55,7 @@ export class Connections {
     const { channel } = frame
     this.dialing.add(from)
     if (channel === null) this.network.send(from, to, frame)
-    else if (this.isDown(from, to, channel)) this.o.trace.note(from, 'lost', to, ...frame.label)
+    else if (this.isDown(from, to, channel)) this.options.trace.note(from, 'lost', to, ...frame.label)
     else {
       this.receivers.set(frame, this.listener(to).member)
       this.network.sendInOrder(from, to, frame, channel)
@@ -72,27 +72,27 @@ export class Connections {
   }
 
   private key(from: number, to: number, channel: number): string {
-    return `${from} ${this.o.end(from).startCount} ${to} ${channel}`
+    return `${from} ${this.options.end(from).startCount} ${to} ${channel}`
   }
 
   /** Routes the address of node `number` to node `by`, as after a network or DNS change. */
-  take(number: number, by: number): void {
-    this.taken.set(number, by)
+  takeOverAddress(number: number, by: number): void {
+    this.takenAddresses.set(number, by)
     this.breakAll(number)
   }
 
   /** Returns the addresses taken by `by` to their original nodes. */
   returnAddresses(by: number): void {
-    for (const [number, taker] of this.taken)
+    for (const [number, taker] of this.takenAddresses)
       if (taker === by) {
-        this.taken.delete(number)
+        this.takenAddresses.delete(number)
         this.breakAll(number)
       }
   }
 
   /** Returns the node number whose address this node uses. */
   addressOwner(number: number): number {
-    return [...this.taken].find(([, by]) => by === number)?.[0] ?? number
+    return [...this.takenAddresses].find(([, by]) => by === number)?.[0] ?? number
   }
 
   private breakAll(to: number): void {
@@ -101,22 +101,22 @@ export class Connections {
   }
 
   private listener(number: number): End {
-    return this.o.end(this.taken.get(number) ?? number)
+    return this.options.end(this.takenAddresses.get(number) ?? number)
   }
 
   private arrive(from: number, to: number, frame: Frame): void {
-    const at = frame.reply === true ? to : (this.taken.get(to) ?? to)
-    const { member } = this.o.end(at)
+    const at = frame.reply === true ? to : (this.takenAddresses.get(to) ?? to)
+    const { member } = this.options.end(at)
     const ended = member?.serving !== true || this.receivers.get(frame) !== member
     if (frame.channel !== null && ended) {
-      this.o.trace.note(from, 'lost', to, ...frame.label)
+      this.options.trace.note(from, 'lost', to, ...frame.label)
       this.network.break(from, to, frame.channel)
-    } else if (member !== null) this.o.deliver(from, at, frame, member)
+    } else if (member !== null) this.options.deliver(from, at, frame, member)
   }
 
   /** Notifies both ends of a broken connection and starts redialing. */
   private broken(from: number, to: number, channel: number): void {
-    const { clock, trace, end, signalPendingWork } = this.o
+    const { clock, trace, end, signalPendingWork } = this.options
     const key = this.key(from, to, channel)
     if (this.down.has(key)) return
     this.down.add(key)

@@ -94,14 +94,14 @@ export type NodeEnvironment = {
   readonly passkeys: SimulatedPasskey
   readonly canary: Canary | null
   /** Reports the member's Raft ID. */
-  identified(id: number): void
+  onIdentified(id: number): void
   note(kind: EventKind, ...numbers: number[]): void
   /** Sends a message to node `to`. */
   send(to: number, frame: Frame): void
   /** Returns true if the connection to `to` is down and the sender knows it. */
   isDown(to: number, channel: number): boolean
   /** Breaks the connection that `from` has dialed to this member. */
-  breaks(from: number, channel: number): void
+  breakConnection(from: number, channel: number): void
   wakeFrontEnd(): void
   /** Signals that asynchronous work is pending, which must run before time advances. */
   signalPendingWork(): void
@@ -122,13 +122,13 @@ export interface Member {
   /** The connection was reestablished. */
   connected(member: number, channel: number): void
   /** The process on node `member` has ended, and its connections are closed. */
-  left(member: number): void
+  onProcessExit(member: number): void
   /** Submits a membership or leadership request. */
   change(request: MembershipRequest): void
   /** Signals that changes or refreshes are waiting in the rings. */
   wake(): void
   /** Requests a graceful stop. The member calls `stopped` when it is done. */
-  finish(): void
+  stopGracefully(): void
   /** Kills the process. None of its callbacks may act afterwards. */
   stop(): void
   /** True if it accepts connections. */
@@ -148,7 +148,7 @@ export interface Member {
   readonly term: number
   readonly applied: number
   /** Number of its log batches that are durable. */
-  readonly synced: number
+  readonly syncedBatch: number
   /**
    * Returns the number of synced batches recorded for that member, or -1 if that incarnation is not the
    * recorded one.

@@ -19,7 +19,7 @@ export type ClusterOptions = {
   readonly maxVoters: number
   /** If true, the cluster bootstraps on an older version and is upgraded during the run. */
   readonly upgrades: boolean
-  readonly pace: DiskPace
+  readonly diskSpeed: DiskPace
   /** Maximum clock drift, as a fraction. */
   readonly drift: number
   readonly canary: Canary | null

@@ -45,7 +45,7 @@ export interface SimulatedClient {
 
 /** Client n's transaction IDs are n * 2^20 plus a counter. */
 const COUNT_BITS = 20
-export const transactionOf = (speaker: number, count: number): number => speaker * 2 ** COUNT_BITS + count
+export const transactionOf = (source: number, count: number): number => source * 2 ** COUNT_BITS + count
 export const clientOfTransaction = (transaction: number): number => transaction >>> COUNT_BITS
 
 type State = 'absent' | 'leecher' | 'seeder' | 'unknown'
@@ -65,7 +65,7 @@ const SWITCHES = 0.6
 export class Client implements SimulatedClient {
   readonly number: number
   private readonly world: WorkloadWorld
-  private readonly o: WorkloadOptions
+  private readonly options: WorkloadOptions
   private readonly random: Random
   private readonly infoHash: Uint8Array
   private readonly transfer: TransferCounter
@@ -88,7 +88,7 @@ export class Client implements SimulatedClient {
 
   constructor(world: WorkloadWorld, options: WorkloadOptions, number: number) {
     this.world = world
-    this.o = options
+    this.options = options
     this.number = number
     this.random = world.random.fork()
     const { random } = this
@@ -119,7 +119,7 @@ export class Client implements SimulatedClient {
 
   private next(): void {
     if (this.stopping) return
-    const ms = this.random.exponential(this.o.pauseMs)
+    const ms = this.random.exponential(this.options.pauseMs)
     this.world.clock.after(ms, () => {
       if (!this.stopping) this.start()
     })
@@ -150,7 +150,7 @@ export class Client implements SimulatedClient {
   }
 
   /** Draws the next announce. After an unknown outcome, the client sends an explicit event. */
-  private draw(hops = false): PlannedAnnounce {
+  private draw(switchesMembers = false): PlannedAnnounce {
     const { random } = this
     const join: PlannedAnnounce = { to: 'leecher', event: EVENT_STARTED, left: 1000n }
     const seed: PlannedAnnounce = { to: 'seeder', event: EVENT_STARTED, left: 0n }
@@ -168,7 +168,7 @@ export class Client implements SimulatedClient {
         if (random.chance(0.25)) return { to: 'seeder', event: EVENT_COMPLETED, left: 0n }
     }
     if (random.chance(0.05)) this.move()
-    if (random.chance(hops ? 0.6 : 0.25)) return leave
+    if (random.chance(switchesMembers ? 0.6 : 0.25)) return leave
     return { to: this.state, event: EVENT_NONE, left: this.state === 'seeder' ? 0n : 1000n }
   }
 
@@ -183,7 +183,7 @@ export class Client implements SimulatedClient {
     const { endpoint } = this
     const v6 = endpoint.family === 6
     const hashes =
-      kind === 'scrape' ? this.random.shuffle([...this.o.infoHashes]).slice(0, 2) : [this.infoHash]
+      kind === 'scrape' ? this.random.shuffle([...this.options.infoHashes]).slice(0, 2) : [this.infoHash]
     this.planned = planned
     this.operation = checkers.registerRequest({
       transaction: transactionOf(this.number, ++this.requestCount),

@@ -66,8 +66,8 @@ export class OutcomeRing {
     return this.ring.available() >= WORDS
   }
 
-  setSleeping(yes: boolean): void {
-    this.ring.setSleeping(yes)
+  setSleeping(isSleeping: boolean): void {
+    this.ring.setSleeping(isSleeping)
   }
 
   clearSleepFlag(): boolean {

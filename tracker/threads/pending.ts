@@ -101,19 +101,19 @@ export class PendingChanges<P extends PendingCommit> {
   }
 
   /** Frees a slot. It is reused once all earlier slots are free too. */
-  take(sequence: number): void {
+  release(sequence: number): void {
     this.slots[sequence & this.changes.mask] = null
   }
 
   /** Calls `giveUp` once for each change that has waited longer than `waitMs`. */
-  timedOut(nowMs: number, waitMs: number, giveUp: (change: P) => void): void {
+  timedOut(nowMs: number, waitMs: number, abandon: (change: P) => void): void {
     const { changes } = this
     for (let n = this.oldest; n !== changes.tail; n = (n + 1) | 0) {
       const change = this.get(n)
       if (change === null || change.timedOut) continue
       if (nowMs - change.sinceMs <= waitMs) return
       change.timedOut = true
-      giveUp(change)
+      abandon(change)
     }
   }
 }

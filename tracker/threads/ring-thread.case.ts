@@ -37,7 +37,7 @@ while (seen < options.changes || words < options.words) {
   }
   if (n > 0) {
     const first = changes.head
-    changes.take(n)
+    changes.consume(n)
     seen += n
     while (!outcomes.push(first, n, (first & 1) === 0 ? APPLIED : REFUSED))
       throw new Error('outcome ring full')

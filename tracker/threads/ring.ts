@@ -81,8 +81,8 @@ export class WordRing {
   }
 
   /** Consumer: sets or clears the sleep flag. After setting it, check `available` once more. */
-  setSleeping(yes: boolean): void {
-    Atomics.store(this.control, SLEEPING, yes ? 1 : 0)
+  setSleeping(isSleeping: boolean): void {
+    Atomics.store(this.control, SLEEPING, isSleeping ? 1 : 0)
   }
 
   /**
@@ -135,7 +135,7 @@ export class ChangeRing {
   }
 
   /** Consumer: marks `n` records as read. The producer still owns their slots. */
-  take(n: number): void {
+  consume(n: number): void {
     this.head = (this.head + n) | 0
     Atomics.store(this.control, HEAD, this.head)
   }

@@ -146,7 +146,7 @@ export class EncryptedChannel {
     }
     if (!isLast) return
     const decoder = new TextDecoder()
-    const text = this.parts.map((each) => decoder.decode(each, { stream: true })).join('') + decoder.decode()
+    const text = this.parts.map((part) => decoder.decode(part, { stream: true })).join('') + decoder.decode()
     this.parts = []
     this.partBytes = 0
     this.o.onMessage(text)

@@ -23,7 +23,7 @@ export function readTrackerRecord(records: readonly string[]): readonly TrackerP
 export const trackerRecord = (ports: readonly TrackerPort[]): string =>
   [
     'BITTORRENT',
-    ...(ports.length === 0 ? ['DENY ALL'] : ports.map((one) => `${one.protocol}:${one.port}`)),
+    ...(ports.length === 0 ? ['DENY ALL'] : ports.map((port) => `${port.protocol}:${port.port}`)),
   ].join(' ')
 
 /**
@@ -36,14 +36,14 @@ export function applyTrackerRecord(url: string, ports: readonly TrackerPort[] | 
   const { protocol, username, password, hostname, pathname, search } = parsed
   const port = Number(parsed.port) || (protocol === 'https:' ? 443 : 80)
   const urlProtocol = protocol === 'udp:' ? 'UDP' : 'TCP'
-  if (ports.some((one) => one.protocol === urlProtocol && one.port === port)) return [url]
+  if (ports.some((candidate) => candidate.protocol === urlProtocol && candidate.port === port)) return [url]
   const user = username === '' ? '' : `${username}:${password}@`
   const path = (/^\/?$/.test(pathname) ? '/announce' : pathname) + search
   return ports
-    .filter((one) => protocol !== 'https:' || one.protocol === 'TCP')
-    .map((one) => {
-      const scheme = one.protocol === 'UDP' ? 'udp:' : protocol === 'https:' ? protocol : 'http:'
-      return `${scheme}//${user}${hostname}:${one.port}${path}`
+    .filter((port) => protocol !== 'https:' || port.protocol === 'TCP')
+    .map((port) => {
+      const scheme = port.protocol === 'UDP' ? 'udp:' : protocol === 'https:' ? protocol : 'http:'
+      return `${scheme}//${user}${hostname}:${port.port}${path}`
     })
     .filter((to) => URL.canParse(to))
 }

@@ -200,13 +200,13 @@ class RunningDht implements Dht {
   addNode(address: string, port: number): void {
     if (this.closed) return
     const family = address.includes(':') ? 6 : 4
-    this.familyNodes.find((one) => one.family === family)?.node.addNode({ address, port }, performance.now())
+    this.familyNodes.find((familyNode) => familyNode.family === family)?.node.addNode({ address, port }, performance.now())
   }
 
   view(): DhtView {
     const now = performance.now()
     const viewOf = (family: Family): NodeView | null => {
-      const node = this.familyNodes.find((one) => one.family === family)?.node
+      const node = this.familyNodes.find((familyNode) => familyNode.family === family)?.node
       return node === undefined ? null : { ...node.view(now), counters: { ...node.counters } }
     }
     return { torrents: this.schedule.size, 4: viewOf(4), 6: viewOf(6) }
@@ -215,7 +215,7 @@ class RunningDht implements Dht {
   save(): Uint8Array {
     const now = performance.now()
     const viewOf = (family: Family) => {
-      const node = this.familyNodes.find((one) => one.family === family)?.node
+      const node = this.familyNodes.find((familyNode) => familyNode.family === family)?.node
       return node === undefined ? null : { id: node.id, nodes: node.closestNodes(node.id, MAX_SAVED_NODES, now) }
     }
     return writeSaved({ 4: viewOf(4), 6: viewOf(6) })

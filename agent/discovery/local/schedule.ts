@@ -84,7 +84,7 @@ export class LsdSchedule {
     for (const repeat of this.repeats) {
       if (repeat.dueMs > nowMs) continue
       repeat.dueMs = nowMs + REPEAT_MS
-      if (--repeat.left === 0) this.repeats = this.repeats.filter((one) => one !== repeat)
+      if (--repeat.left === 0) this.repeats = this.repeats.filter((other) => other !== repeat)
       const torrents = repeat.torrents.filter((torrent) => this.announcedAt.has(torrent))
       if (torrents.length > 0) return torrents
     }

@@ -157,7 +157,7 @@ async function mergeReplies(replies: readonly Promise<Reply>[]): Promise<Reply> 
         else if (one.kind === 'success') setTimeout(done, MERGE_WINDOW_MS)
       })
   })
-  const successes = arrived.filter((one) => one.kind === 'success')
+  const successes = arrived.filter((reply) => reply.kind === 'success')
   const maxOf = (value: (reply: (typeof successes)[number]) => number): number =>
     Math.max(...successes.map(value))
   if (successes.length > 0)
@@ -168,7 +168,7 @@ async function mergeReplies(replies: readonly Promise<Reply>[]): Promise<Reply> 
       leechers: maxOf((reply) => reply.leechers),
       peersCount: maxOf((reply) => reply.peersCount),
     }
-  return arrived.find((one) => one.kind === 'refused') ?? arrived[0]!
+  return arrived.find((reply) => reply.kind === 'refused') ?? arrived[0]!
 }
 
 function announceUdp(

@@ -115,7 +115,7 @@ export class Tiers {
     refusal: (url: string) => string | null,
     reset: readonly string[] = [],
   ): void {
-    const old = new Map(this.trackers.map((one) => [one.url, one]))
+    const old = new Map(this.trackers.map((tracker) => [tracker.url, tracker]))
     const updated = new Map<string, Tracker>()
     tiers.forEach((urls, tier) => {
       for (const url of this.shuffled(urls)) {
@@ -189,7 +189,7 @@ export class Tiers {
       for (const other of this.trackers)
         if (other === tracker || other.state !== 'working') other.needsCompleted = false
     } else if (event === 'started' && this.completion === 'pending') tracker.needsCompleted = true
-    const others = this.trackers.filter((one) => one !== tracker)
+    const others = this.trackers.filter((other) => other !== tracker)
     const front = others.findIndex(({ tier }) => tier >= tracker.tier)
     this.trackers = others.toSpliced(front < 0 ? others.length : front, 0, tracker)
   }
@@ -232,7 +232,7 @@ export class Tiers {
   /** True if every tracker is unusable, failing, or returned no peers although peers are needed. */
   isFailing(stats: AnnounceStats): boolean {
     return this.trackers.every(
-      (one) => one.state === 'unusable' || one.failures > 0 || (one.isRegistered && returnedNoPeers(one, stats)),
+      (tracker) => tracker.state === 'unusable' || tracker.failures > 0 || (tracker.isRegistered && returnedNoPeers(tracker, stats)),
     )
   }
 
@@ -259,7 +259,7 @@ export class Tiers {
     for (const tracker of this.trackers) {
       if (tracker.state === 'unusable') continue
       // A different tracker may know other peers, but a replica or a tracker of the same tier will not.
-      if (withoutPeers.some((one) => one.tier === tracker.tier || this.shared.isSameTracker(one.url, tracker.url)))
+      if (withoutPeers.some((withoutPeer) => withoutPeer.tier === tracker.tier || this.shared.isSameTracker(withoutPeer.url, tracker.url)))
         continue
       yield tracker
       if (tracker.state === 'working') {

@@ -106,7 +106,7 @@ export class Paths {
     for (const { root, path } of vacated)
       for (const parent of parentsOf(path)) directories.add(join(root, parent))
     for (const directory of [...directories].sort((a, b) => b.length - a.length)) {
-      const root = this.roots.values().find((one) => directory.startsWith(one + sep)) ?? this.ledger.root
+      const root = this.roots.values().find((root) => directory.startsWith(root + sep)) ?? this.ledger.root
       if (await this.isAllowed(dirname(directory), root)) await rmdir(directory).catch(() => {})
       if (!(await lstat(directory).catch(() => null))?.isDirectory())
         this.ledger.directories.delete(directory)

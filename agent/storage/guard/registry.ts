@@ -39,7 +39,7 @@ export class Registry {
         for (const [file, { lengthBytes, padding }] of other.contents.files.entries())
           if (!padding && lengths.has(lengthBytes) && (!other.placed || other.files[file]!.role !== 'none'))
             candidates.push({ ledger: other, file })
-    const paths = candidates.map((one) => one.ledger.pathOf(one.file))
+    const paths = candidates.map((candidate) => candidate.ledger.pathOf(candidate.file))
     const byInode = Map.groupBy(files, ([, { inode }]) => inode)
     for (const [i, otherFile] of (await filesAt(paths)).entries())
       for (const [file, ownFile] of (otherFile && byInode.get(otherFile.inode)) ?? []) {

@@ -70,7 +70,7 @@ export class EvidenceReader {
       if (known && ranges.length === 1) evidence.differs = true
       // A changed neighbor explains why a shared piece fails in a file whose size and mtime are the same.
       const isExplained =
-        wasSaved && !this.isTouched(file) && ranges.some((one) => this.isTouched(one.file))
+        wasSaved && !this.isTouched(file) && ranges.some((range) => this.isTouched(range.file))
       if (known && wasSaved && evidence.lost !== 'proven') {
         const { offsetBytes, lengthBytes } = ranges.find((range) => range.file === file)!
         const truncated = states[file]!.sizeBytes < BigInt(offsetBytes + lengthBytes)

@@ -48,13 +48,13 @@ async function poll(): Promise<void> {
       ...instances.value.map(({ name }) => ({ name, connection: '' })),
     ]
     const others = known.filter(
-      ({ name }, i) => name !== ownName && known.findIndex((one) => one.name === name) === i,
+      ({ name }, i) => name !== ownName && known.findIndex((candidate) => candidate.name === name) === i,
     )
     const statuses = await Promise.all(
       others.map(async ({ name, connection }) => {
         // A replica that its peers cannot reach may still respond to us. Use a short timeout if it did not
         // last time.
-        const wasResponding = instances.value.some((one) => one.name === name && one.status !== null)
+        const wasResponding = instances.value.some((instance) => instance.name === name && instance.status !== null)
         const timeoutMs =
           wasResponding || connection === 'connected' ? CALL_TIMEOUT_MS : UNREACHABLE_TIMEOUT_MS
         return [name, await call<Status>('Status', {}, name, timeoutMs).then(upgraded, () => null)] as const

@@ -14,7 +14,7 @@ type Choice = {
 }
 
 export function Rate({ name, value, onChange }: Choice) {
-  const known = RATES.some((each) => each === value)
+  const known = RATES.some((rate) => rate === value)
   return (
     <label class="field">
       {name}

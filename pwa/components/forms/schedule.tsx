@@ -46,18 +46,18 @@ export function Schedule({ times, onChange }: Props) {
             {time(t.from, 'fromMinute')} {time(t.to, 'toMinute')}
           </div>
           <div class="days">
-            {DAYS.map((each) => {
-              const on = times.days.includes(each)
-              const days = on ? times.days.filter((one) => one !== each) : [...times.days, each]
+            {DAYS.map((option) => {
+              const on = times.days.includes(option)
+              const days = on ? times.days.filter((day) => day !== option) : [...times.days, option]
               return (
                 <button
-                  key={each}
+                  key={option}
                   type="button"
                   aria-pressed={on}
-                  aria-label={day('long', each)}
+                  aria-label={day('long', option)}
                   onClick={() => onChange(days.length === 0 ? null : { ...times, days })}
                 >
-                  {day('short', each).slice(0, 2)}
+                  {day('short', option).slice(0, 2)}
                 </button>
               )
             })}

@@ -1,4 +1,4 @@
-// Converts the sampled top clients and torrents (budget/talkers.ts) to a control API response.
+// Converts the sampled top clients and torrents (ratelimit/top-talkers.ts) to a control API response.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Action, type TopResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'

@@ -21,7 +21,7 @@ import { notLeaderMessage } from '../../replica/membership/requests.ts'
 import {
   BackupDamaged,
   type BackupHeader,
-  checkExport,
+  verifyBackupFile,
   chunksIn,
   readFilePieces,
   restoreBackup,
@@ -44,7 +44,7 @@ export async function verifyBackup(
   note: (text: string) => void,
 ): Promise<BackupHeader | number> {
   try {
-    return await checkExport(readFilePieces(file))
+    return await verifyBackupFile(readFilePieces(file))
   } catch (error) {
     note(`${file}: ${describeFileError(error)}`)
     return error instanceof BackupDamaged ? FAILURE : IO

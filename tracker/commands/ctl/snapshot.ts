@@ -9,7 +9,7 @@ import { suggestion } from '@skep/cli/suggest.ts'
 import { counted, size } from '@skep/wire/format.ts'
 import {
   type BackupHeader,
-  checkExport,
+  verifyBackupFile,
   readFilePieces,
   rewriteBackup,
   writeBackup,
@@ -81,7 +81,7 @@ async function save({ client, json, print, note }: CtlContext, file: string): Pr
     },
   )
   if (bytes === null) return IO
-  const header = await checkExport(readFilePieces(file))
+  const header = await verifyBackupFile(readFilePieces(file))
   print(json ? JSON.stringify({ file, ...header, bytes }, null, 2) : `${file}: ${describe(header, bytes)}`)
   return
 }

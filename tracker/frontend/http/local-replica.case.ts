@@ -106,7 +106,7 @@ export class LocalReplica {
     const taken = this.outcome === APPLIED ? this.writer.addChanges(0, this.changes, first, count) : count
     this.propose(batchEntry(++this.timeMs, [this.writer.bytes()]))
     if (taken === 0) return
-    this.changes.take(taken)
+    this.changes.consume(taken)
     this.outcomes.push(first, taken, this.outcome!)
     this.outcomes.publish()
     if (this.outcomes.clearSleepFlag()) Atomics.notify(this.outcomes.control, 32)

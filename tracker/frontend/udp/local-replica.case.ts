@@ -93,7 +93,7 @@ export class LocalReplica {
           if (ready > 0) batch = writer.addChanges(producer, changes, first, ready)
           if (refreshCount > 0) writer.addRefreshes(producer, this.refreshBuffer, refreshCount)
         })
-      changes.take(batch)
+      changes.consume(batch)
       this.changes += batch
       if (batch === 0) return
       outcomes.push(first, batch, this.outcome)

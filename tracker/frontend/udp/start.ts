@@ -80,7 +80,7 @@ export type UdpWorkers = {
   readonly xdp: { readonly queues: number; readonly errors: readonly string[] }
   /** Returns warnings that name the busiest networks while datagrams are being dropped. */
   floodWarnings(): string[]
-  /** The top-talker buffers (budget/talkers.ts), one per worker. */
+  /** The top-talker buffers (ratelimit/top-talkers.ts), one per worker. */
   readonly talkers: readonly SharedArrayBuffer[]
   /** Completes pending requests, closes the sockets and ends the threads. */
   stop(): Promise<void>

@@ -418,7 +418,7 @@ export class WebTracker {
       this.failKey(client, key, outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT)
     }
     this.waitingOffers.remove(change.offers)
-    this.pending.take(sequence)
+    this.pending.release(sequence)
   }
 
   private respondAfterCommit(sequence: number, change: Change, client: Client): boolean {
@@ -477,7 +477,7 @@ export class WebTracker {
   /**
    * Keeps connected peers in the table for as long as their sockets are open. Call once per second. It
    * refreshes peers that are due, and at least one per round so that this replica's owner slot stays alive
-   * (homes.ts). Peers that are missing from the table are stored again.
+   * (socket-owners.ts). Peers that are missing from the table are stored again.
    */
   refreshPeers(nowMs: number): void {
     const { control, registry, store } = this.options

@@ -28,7 +28,7 @@ const connect = (transactionId: number): Uint8Array => encodeRequest({ kind: 'co
 function setUp() {
   let drawn = 100
   const proxy = new LoopbackProxy(() => drawn++)
-  const upstreamSocket = { id: 1n, silent: false, requests: [] as string[] }
+  const cluster = { id: 1n, silent: false, requests: [] as string[] }
   /** Delivers datagrams to the cluster, and returns the responses that reach clients. */
   const deliver = (sent: readonly Datagram[], now: number): string[] =>
     sent.flatMap(({ to, bytes }) => {
@@ -38,18 +38,18 @@ function setUp() {
       }
       const request = decodeRequest(bytes)
       assert.ok(request.kind !== 'refused')
-      upstreamSocket.requests.push(request.kind)
+      cluster.requests.push(request.kind)
       const { transactionId } = request
-      if (upstreamSocket.silent) return []
-      if (request.kind !== 'connect' && request.connectionId !== upstreamSocket.id) return []
+      if (cluster.silent) return []
+      if (request.kind !== 'connect' && request.connectionId !== cluster.id) return []
       const response: UdpResponse =
         request.kind === 'connect'
-          ? { kind: 'connect', transactionId, connectionId: upstreamSocket.id }
+          ? { kind: 'connect', transactionId, connectionId: cluster.id }
           : { kind: 'announce', transactionId, intervalSeconds: 60, seeders: 1, leechers: 2, peers: [] }
       return deliver(proxy.handleResponse(encodeUdpResponse(response, 4), now), now)
     })
   return {
-    ...{ proxy, upstreamSocket },
+    ...{ proxy, cluster },
     request: (client: string, request: Uint8Array, now = 0) =>
       deliver(proxy.handleRequest(client, request, now), now),
     /** Advances time in steps of 250 ms. */
@@ -59,7 +59,7 @@ function setUp() {
         responses.push(...deliver(proxy.tick(now), now).map((line) => `${now} ms ${line}`))
       return responses
     },
-    requests: () => upstreamSocket.requests.splice(0).join(' '),
+    requests: () => cluster.requests.splice(0).join(' '),
   }
 }
 

@@ -79,7 +79,7 @@ test('a resent batch of a rejected flow is rejected again, across flow wraparoun
  */
 type Sent =
   | { kind: 'batch'; term: number; number: number; epoch: number; content: number }
-  | { kind: 'refusal'; term: number; number: number; epoch: number }
+  | { kind: 'rejection'; term: number; number: number; epoch: number }
 
 /**
  * Model of a member, successive leaders, the apply rule, and a network that loses, duplicates and reorders
@@ -121,7 +121,7 @@ class Model {
   deliver(nth: number): void {
     const x = this.sent[nth % Math.max(1, this.sent.length)]
     if (x === undefined || x.term !== this.term) return
-    if (x.kind === 'refusal') {
+    if (x.kind === 'rejection') {
       for (const b of this.member.rejected(x.epoch, x.number)) this.rejected.add(b.content)
       return
     }
@@ -131,7 +131,7 @@ class Model {
       this.appended.push(x)
     } else if (verdict === 'accept' || verdict === 'refused') {
       if (verdict === 'accept') this.expected.reject(1, 1, x.number, x.epoch)
-      this.sent.push({ kind: 'refusal', term: this.term, number: this.expected.next(1), epoch: x.epoch })
+      this.sent.push({ kind: 'rejection', term: this.term, number: this.expected.next(1), epoch: x.epoch })
     }
   }
   commit(n: number): void {

@@ -38,7 +38,7 @@ export type BatchForwarderOptions<T> = {
 }
 
 export class BatchForwarder<T> {
-  private readonly o: BatchForwarderOptions<T>
+  private readonly options: BatchForwarderOptions<T>
   readonly batches: InFlightBatches<OwnBatch<T>>
   /** The leader that batches are sent to, or 0 for none. */
   private leaderId = 0
@@ -54,7 +54,7 @@ export class BatchForwarder<T> {
   rejected = 0
 
   constructor(options: BatchForwarderOptions<T>) {
-    this.o = options
+    this.options = options
     this.batches = new InFlightBatches(options.incarnation, MAX_IN_FLIGHT)
   }
 
@@ -82,7 +82,7 @@ export class BatchForwarder<T> {
   createBatch(nowMs: number): { number: number; section: Uint8Array } | null {
     const { batches } = this
     if (!batches.canAdd()) return null
-    const feedBatch = this.o.feed.next(batches.next, nowMs)
+    const feedBatch = this.options.feed.next(batches.next, nowMs)
     if (feedBatch === null) return null
     // Keep a copy, because it may have to be resent to another leader.
     const section = Uint8Array.from(feedBatch.section)
@@ -91,7 +91,7 @@ export class BatchForwarder<T> {
 
   /** Returns this member's unapplied batches, in order. */
   unresolved(): { number: number; section: Uint8Array }[] {
-    const last = this.o.feed.lastBatch(this.o.id)
+    const last = this.options.feed.lastBatch(this.options.id)
     this.checkOwnership(last.incarnation, last.number)
     return this.batches.unresolved(last).map(({ number, content }) => ({ number, section: content.section }))
   }
@@ -103,7 +103,7 @@ export class BatchForwarder<T> {
   runOnce(nowMs: number, piggyback = false): void {
     if (this.leaderId === 0 || nowMs < this.blockedUntilMs) return
     const { batches } = this
-    if (this.sent !== null && batches.inFlightCount > 0 && nowMs >= this.sentMs + this.o.resendAfterMs) this.resendAll()
+    if (this.sent !== null && batches.inFlightCount > 0 && nowMs >= this.sentMs + this.options.resendAfterMs) this.resendAll()
     if (this.hasUnsent && batches.inFlightCount > 0)
       for (const b of this.unresolved())
         if (this.sent === null || isAfter(b.number, this.sent)) {
@@ -112,7 +112,7 @@ export class BatchForwarder<T> {
         }
     if (piggyback ? batches.inFlightCount >= MAX_FORWARDED : this.isWaitingForRound) return
     // Do not send refreshes early. They would trigger another append, and so on without end.
-    if (this.o.feed.nextDueMs(nowMs, piggyback ? 0 : this.o.linger.ms) > nowMs) return
+    if (this.options.feed.nextDueMs(nowMs, piggyback ? 0 : this.options.linger.ms) > nowMs) return
     const batch = this.createBatch(nowMs)
     if (batch === null) return
     this.forwarded++
@@ -121,7 +121,7 @@ export class BatchForwarder<T> {
 
   /** True if the next batch must wait for a message from the leader. */
   get isWaitingForRound(): boolean {
-    return this.batches.inFlightCount >= (this.o.feed.relaxed ? MAX_FORWARDED : 1)
+    return this.batches.inFlightCount >= (this.options.feed.relaxed ? MAX_FORWARDED : 1)
   }
 
   /** True if the newest batch has not been sent to the current leader. */
@@ -130,7 +130,7 @@ export class BatchForwarder<T> {
   }
 
   private send(number: number, section: Uint8Array, nowMs: number): boolean {
-    if (!this.o.send(this.leaderId, wireNumber(this.batches.epoch, number), section)) {
+    if (!this.options.send(this.leaderId, wireNumber(this.batches.epoch, number), section)) {
       this.blockedUntilMs = nowMs + SEND_RETRY_MS
       return false
     }
@@ -145,13 +145,13 @@ export class BatchForwarder<T> {
     if (nowMs < this.blockedUntilMs) return this.blockedUntilMs
     const { batches } = this
     if (this.hasUnsent && batches.inFlightCount > 0) return nowMs
-    const again = batches.inFlightCount > 0 ? this.sentMs + this.o.resendAfterMs : Number.POSITIVE_INFINITY
-    return this.isWaitingForRound ? again : Math.min(again, this.o.feed.nextDueMs(nowMs, this.o.linger.ms))
+    const again = batches.inFlightCount > 0 ? this.sentMs + this.options.resendAfterMs : Number.POSITIVE_INFINITY
+    return this.isWaitingForRound ? again : Math.min(again, this.options.feed.nextDueMs(nowMs, this.options.linger.ms))
   }
 
   /** Handles a rejection by the leader of `term`: no batch from `number` on was or will be appended. */
   onRejection(term: number, incarnation: number, epoch: number, number: number): void {
-    if (term !== this.term || incarnation !== this.o.incarnation) return
+    if (term !== this.term || incarnation !== this.options.incarnation) return
     this.reject(epoch, number)
   }
 
@@ -159,39 +159,39 @@ export class BatchForwarder<T> {
   reject(epoch: number, number: number): void {
     for (const { content } of this.batches.rejected(epoch, number)) {
       this.rejected++
-      this.o.feed.reportOutcome(content.content, 'refused')
+      this.options.feed.reportOutcome(content.content, 'refused')
     }
     if (this.sent !== null && !isAfter(number, this.sent)) this.sent = (number - 1) | 0
-    this.o.feed.publishOutcomes()
+    this.options.feed.publishOutcomes()
   }
 
   /** Called when the state machine has applied a batch and reported its parts. */
   applied(member: number, incarnation: number, number: number): void {
-    if (member !== this.o.id) return
+    if (member !== this.options.id) return
     this.checkOwnership(incarnation, number)
     this.batches.applied(incarnation, number)
   }
 
   /** Calls `strange` unless the batch was created by this incarnation or an earlier one. */
   private checkOwnership(incarnation: number, number: number): void {
-    const batch = incarnation === this.o.incarnation && isAfter(this.batches.next, number)
-    if (incarnation >= this.o.incarnation && !batch) this.o.onForeignBatch(incarnation, number)
+    const batch = incarnation === this.options.incarnation && isAfter(this.batches.next, number)
+    if (incarnation >= this.options.incarnation && !batch) this.options.onForeignBatch(incarnation, number)
   }
 
   /** Resolves the batches contained in a restored snapshot, for which the state machine reported nothing. */
-  restored(): void {
-    const last = this.o.feed.lastBatch(this.o.id)
+  onSnapshotRestored(): void {
+    const last = this.options.feed.lastBatch(this.options.id)
     this.checkOwnership(last.incarnation, last.number)
     for (const b of this.batches.applied(last.incarnation, last.number))
-      this.o.feed.reportOutcome(b.content.content, 'applied')
-    this.o.feed.publishOutcomes()
+      this.options.feed.reportOutcome(b.content.content, 'applied')
+    this.options.feed.publishOutcomes()
   }
 
   /** Reports changes that have waited since before `beforeMs` as unknown. */
   abandon(beforeMs: number): void {
     const timedOut = this.batches.abandon(beforeMs)
-    for (const b of timedOut) this.o.feed.reportOutcome(b.content.content, 'unknown')
-    const dropped = this.o.feed.dropWaiting(beforeMs)
-    if (timedOut.length > 0 || dropped > 0) this.o.feed.publishOutcomes()
+    for (const b of timedOut) this.options.feed.reportOutcome(b.content.content, 'unknown')
+    const dropped = this.options.feed.dropWaiting(beforeMs)
+    if (timedOut.length > 0 || dropped > 0) this.options.feed.publishOutcomes()
   }
 }

@@ -13,11 +13,11 @@ test('batches of a removed member are not appended after its removal', () => {
   const feed = new Clients(1, 1, ledger)
   const linger = { ms: 2 }
   const onForeignBatch = (): void => assert.fail('this test must not create a batch')
-  const forward = new BatchForwarder({
+  const forwarder = new BatchForwarder({
     ...{ id: 1, incarnation: 1, feed, linger, send: () => true, resendAfterMs: 1000, onForeignBatch },
   })
   const leading = new LeaderBatcher({
-    ...{ id: 1, incarnation: 1, feed, forward, linger },
+    ...{ id: 1, incarnation: 1, feed, forwarder, linger },
     hasUncommitted: () => false,
     isPaused: () => false,
     sendRejection: () => {},
@@ -28,12 +28,12 @@ test('batches of a removed member are not appended after its removal', () => {
     Buffer.from(JSON.stringify({ member, incarnation: 1, number: 1, values: [member] }))
   const appended = (): string => {
     const entry = Buffer.from(leading.next(10)).toString()
-    leading.proposed(true)
+    leading.onProposed(true)
     return entry
   }
   // These arrive before the leader has applied the entries of earlier terms.
   for (const member of [2, 3]) leading.receive(4, member, 1, wireNumber(0, 1), section(member))
-  leading.leading(0)
+  leading.onBecameLeader(0)
   leading.receive(4, 5, 1, wireNumber(0, 1), section(5))
   leading.retainOnly(new Set([1, 3]))
   const entry = appended()
@@ -44,16 +44,16 @@ test('batches of a removed member are not appended after its removal', () => {
 test('a follower piggybacks batches on its acknowledgements, but refreshes only when they are due', () => {
   const feed = new Clients(2, 1, new Ledger())
   let sent = 0
-  const forward = new BatchForwarder({
+  const forwarder = new BatchForwarder({
     ...{ id: 2, incarnation: 1, feed, linger: { ms: 2 }, resendAfterMs: 1000, onForeignBatch: () => {} },
     send: () => ++sent > 0,
   })
   const sentAfter = (nowMs: number, piggyback: boolean): number => {
-    feed.ask(nowMs)
-    forward.runOnce(nowMs, piggyback)
+    feed.submit(nowMs)
+    forwarder.runOnce(nowMs, piggyback)
     return sent
   }
-  forward.setLeader(4, 1)
+  forwarder.setLeader(4, 1)
   assert.deepEqual([sentAfter(0, false), sentAfter(10, false), sentAfter(11, true)], [1, 1, 2])
   feed.nextDueMs = () => 500
   assert.deepEqual([sentAfter(20, true), sentAfter(500, true)], [2, 3])

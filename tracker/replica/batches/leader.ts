@@ -42,24 +42,24 @@ export type LeaderBatcherOptions<T> = {
   readonly id: number
   readonly incarnation: number
   readonly feed: Feed<T>
-  readonly forward: BatchForwarder<T>
+  readonly forwarder: BatchForwarder<T>
   readonly linger: Pick<Linger, 'ms'>
   /** Returns true while proposals are not allowed. */
   readonly isPaused: () => boolean
   /** Returns true if the log has uncommitted entries. */
   readonly hasUncommitted: () => boolean
   readonly sendRejection: (to: number, incarnation: number, wireNumber: number) => void
-  readonly onLeading: (leads: boolean, nowMs: number) => void
+  readonly onLeading: (isLeader: boolean, nowMs: number) => void
   readonly term: () => number
 }
 
 export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
-  private readonly o: LeaderBatcherOptions<T>
+  private readonly options: LeaderBatcherOptions<T>
   private expected = new ExpectedBatches(0, () => ({ incarnation: 0, number: 0 }))
   private clock = new ClusterClock(0, 0)
   private waiting: Section[] = []
   private waitingBytes = 0
-  private offered: 'first' | number = 0
+  private lastOffered: 'first' | number = 0
   private offeredMs = 0
   private bootstrapInFlight = false
   /** Sections that arrived before this leader had applied the entries of earlier terms. */
@@ -78,29 +78,29 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   malformedSections = 0
 
   constructor(options: LeaderBatcherOptions<T>) {
-    this.o = options
+    this.options = options
   }
 
-  leading(nowMs: number): void {
-    const { feed, forward } = this.o
+  onBecameLeader(nowMs: number): void {
+    const { feed, forwarder } = this.options
     this.clock = new ClusterClock(feed.timeMs(), nowMs)
-    this.expected = new ExpectedBatches(this.o.term(), (member) => feed.lastBatch(member))
+    this.expected = new ExpectedBatches(this.options.term(), (member) => feed.lastBatch(member))
     this.clear()
     this.active = true
     this.pausedForTransfer = false
     this.bootstrapInFlight = false
     this.notBeforeMs = Number.NEGATIVE_INFINITY
     // Requeue this member's unresolved batches from its time as a follower or an earlier leader.
-    for (const { number, section } of forward.unresolved()) this.enqueueOwnBatch(number, section)
-    for (const { term, section } of this.earlySections.splice(0)) this.decide(term, section)
-    this.o.onLeading(true, nowMs)
+    for (const { number, section } of forwarder.unresolved()) this.enqueueOwnBatch(number, section)
+    for (const { term, section } of this.earlySections.splice(0)) this.handleBatch(term, section)
+    this.options.onLeading(true, nowMs)
   }
 
-  lost(): void {
+  onLostLeadership(): void {
     this.clear()
     this.active = false
     this.earlySections = []
-    this.o.onLeading(false, 0)
+    this.options.onLeading(false, 0)
   }
 
   /** Discards waiting sections from senders that are no longer in `members`. */
@@ -117,16 +117,16 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
 
   /** Earliest time of the next proposal, unless the previous entry commits sooner. */
   get roundEndsMs(): number {
-    return this.o.hasUncommitted() && !this.o.feed.relaxed
+    return this.options.hasUncommitted() && !this.options.feed.relaxed
       ? this.lastMs + MAX_ROUND_MS
       : Number.NEGATIVE_INFINITY
   }
 
   nextDueMs(nowMs: number): number {
-    if (this.pausedForTransfer || this.rejectingChanges || this.o.isPaused()) return Number.POSITIVE_INFINITY
+    if (this.pausedForTransfer || this.rejectingChanges || this.options.isPaused()) return Number.POSITIVE_INFINITY
     const notBeforeMs = Math.max(this.notBeforeMs, this.roundEndsMs)
     if (nowMs < notBeforeMs) return notBeforeMs
-    const { feed, linger } = this.o
+    const { feed, linger } = this.options
     if (feed.bootstrapEntry() !== null) return this.bootstrapInFlight ? Number.POSITIVE_INFINITY : nowMs
     if (this.waitingBytes >= FLUSH_BYTES) return nowMs
     const lingerEndMs = this.waiting.length > 0 ? this.lastMs + linger.ms : Number.POSITIVE_INFINITY
@@ -134,16 +134,16 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   }
 
   next(nowMs: number): Uint8Array {
-    const { feed, forward } = this.o
+    const { feed, forwarder } = this.options
     const first = feed.bootstrapEntry()
     this.offeredMs = nowMs
     if (first !== null) {
-      this.offered = 'first'
+      this.lastOffered = 'first'
       return first
     }
     // If one of this member's batches is still queued after a dropped proposal, do not add to the backlog.
-    if (!this.waiting.some((s) => s.member === this.o.id)) {
-      const own = forward.createBatch(nowMs)
+    if (!this.waiting.some((s) => s.member === this.options.id)) {
+      const own = forwarder.createBatch(nowMs)
       if (own !== null) this.enqueueOwnBatch(own.number, own.section)
     }
     let bytes = 0
@@ -153,39 +153,39 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
       if (count > 0 && bytes > MAX_ENTRY_BYTES) break
       count++
     }
-    this.offered = count
+    this.lastOffered = count
     return feed.encodeEntry(
       this.clock.next(nowMs),
       this.waiting.slice(0, count).map((s) => s.bytes),
     )
   }
 
-  proposed(appended: boolean): void {
+  onProposed(appended: boolean): void {
     this.lastMs = this.offeredMs
     this.notBeforeMs = appended ? Number.NEGATIVE_INFINITY : this.offeredMs + DROPPED_RETRY_MS
-    if (this.offered === 'first') {
+    if (this.lastOffered === 'first') {
       this.bootstrapInFlight = appended
       return
     }
     if (!appended) return
-    for (const s of this.waiting.splice(0, this.offered)) {
+    for (const s of this.waiting.splice(0, this.lastOffered)) {
       this.waitingBytes -= s.bytes.length
-      if (s.member !== this.o.id) this.proposedSections++
+      if (s.member !== this.options.id) this.proposedSections++
     }
   }
 
   /** Handles a batch that another member sent to the leader of `term`. Copies the section. */
   receive(term: number, member: number, incarnation: number, wire: number, section: Uint8Array): void {
-    if (term !== this.o.term()) return
+    if (term !== this.options.term()) return
     const number = numberOf(wire)
     const epoch = epochOf(wire)
-    if (!this.o.feed.isValidSection(section, member, incarnation, number)) {
+    if (!this.options.feed.isValidSection(section, member, incarnation, number)) {
       this.malformedSections++
       return
     }
     const bytes = Uint8Array.from(section)
     const received: Section = { member, incarnation, number, epoch, bytes }
-    if (this.active) this.decide(term, received)
+    if (this.active) this.handleBatch(term, received)
     else this.holdEarlySection(term, received)
   }
 
@@ -195,7 +195,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     if (bytes < MAX_WAITING_BYTES) this.earlySections.push({ term, section })
   }
 
-  private decide(term: number, section: Section): void {
+  private handleBatch(term: number, section: Section): void {
     const { member, incarnation, number, epoch } = section
     const verdict = this.expected.classify(term, member, incarnation, number, epoch)
     if (verdict === 'early') this.earlySectionCount++
@@ -206,8 +206,8 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   }
 
   private enqueueOwnBatch(number: number, bytes: Uint8Array): void {
-    const { id: member, incarnation, forward } = this.o
-    this.enqueue({ member, incarnation, number, epoch: forward.batches.epoch, bytes })
+    const { id: member, incarnation, forwarder } = this.options
+    this.enqueue({ member, incarnation, number, epoch: forwarder.batches.epoch, bytes })
   }
 
   private enqueue(s: Section): void {
@@ -217,11 +217,11 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   }
 
   /** Sets whether no majority can write to disk. While true, queued and incoming batches are rejected. */
-  setRejectingChanges(refusing: boolean): void {
-    this.rejectingChanges = refusing
-    if (!refusing) return
-    this.o.feed.rejectWaiting()
-    this.o.feed.publishOutcomes()
+  setRejectingChanges(rejecting: boolean): void {
+    this.rejectingChanges = rejecting
+    if (!rejecting) return
+    this.options.feed.rejectWaiting()
+    this.options.feed.publishOutcomes()
     const seen = new Set<number>()
     const queued = this.waiting
     this.clear()
@@ -236,11 +236,11 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   private reject(member: number, incarnation: number, number: number, epoch: number): void {
     this.rejected++
     this.expected.reject(member, incarnation, number, epoch)
-    if (member === this.o.id) this.o.forward.reject(epoch, number)
-    else this.o.sendRejection(member, incarnation, wireNumber(epoch, number))
+    if (member === this.options.id) this.options.forwarder.reject(epoch, number)
+    else this.options.sendRejection(member, incarnation, wireNumber(epoch, number))
   }
 
   private repeatRejection(member: number, incarnation: number, epoch: number): void {
-    this.o.sendRejection(member, incarnation, wireNumber(epoch, this.expected.next(member)))
+    this.options.sendRejection(member, incarnation, wireNumber(epoch, this.expected.next(member)))
   }
 }

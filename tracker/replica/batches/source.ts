@@ -12,10 +12,10 @@ export interface EntrySource {
   /** Returns the next entry, which the caller copies, or null if there is none. */
   next(nowMs: number): Uint8Array | null
   /** Reports whether that entry was appended. If it was not, offer it again later. */
-  proposed(appended: boolean): void
+  onProposed(appended: boolean): void
   /** Called each time this replica has become leader and applied the entries of earlier terms. */
-  leading(nowMs: number): void
-  lost(): void
+  onBecameLeader(nowMs: number): void
+  onLostLeadership(): void
   /** Called when the configuration changes. `entry` is the applied change, or null for a snapshot. */
-  configured?(confState: ConfState, entry: Entry | null): void
+  onConfigurationChange?(confState: ConfState, entry: Entry | null): void
 }

@@ -147,13 +147,13 @@ export const checkAdmission = (
   if (applied === 0) return null
   const role = memberRoleOf(directory, confState, hello.from)
   if (role === 'voter' || role === 'learner') return null
-  const who = `"${hello.name}" (member ${hello.from})`
+  const label = `"${hello.name}" (member ${hello.from})`
   const removed = directory.removed.find((m) => m.id === hello.from)
   if (removed !== undefined)
     return {
       code: 'removed member',
       message:
-        `${who} was removed from this cluster by log entry ${removed.index}, and member IDs are never reused. ` +
+        `${label} was removed from this cluster by log entry ${removed.index}, and member IDs are never reused. ` +
         'To rejoin as a new member, stop it, delete its data directory and start it with --join.',
     }
   // It may have joined while this member was down and be the leader now. Rejecting it would keep this member
@@ -161,6 +161,6 @@ export const checkAdmission = (
   if (addressOf(hello.address ?? '') !== null) return null
   return {
     code: 'unknown member',
-    message: `${who} is not in the cluster configuration as of log entry ${applied}: it has not been added yet, or this member is behind`,
+    message: `${label} is not in the cluster configuration as of log entry ${applied}: it has not been added yet, or this member is behind`,
   }
 }

@@ -102,7 +102,7 @@ test('a new leader adopts the incarnations that it admitted as a follower', () =
   incarnations.check(2, info('b', 5, 50), context({ isLeader: false }))
   incarnations.onLeadershipChange(true, () => true)
   assert.deepEqual(incarnations.of(2), { id: 2, nonce: 'b', incarnation: 5, batch: 50 })
-  assert.equal(incarnations.unsaved, 'now')
+  assert.equal(incarnations.saveUrgency, 'now')
 })
 
 test('a new leader does not adopt a provisionally admitted copy that has disconnected', () => {

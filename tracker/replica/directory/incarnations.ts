@@ -55,16 +55,16 @@ export class IncarnationRejected extends Error {
   override readonly name = 'IncarnationRejected'
 }
 
-const REMEDY =
+const COPY_ADVICE =
   'It will not vote or serve requests. If it is a copy that runs alongside the original, stop the copy. If its data ' +
   'directory was rolled back, stop it, delete the directory and start it with --join to replace the member ' +
   '(or run `skep ctl remove NAME` on another replica to remove the member).'
 
-const staleCopyMessage = (who: string, reason: string): string =>
-  `${who} is running from an outdated copy of its data directory: ${reason}. The copy lacks data that the member acknowledged later. ${REMEDY}`
+const staleCopyMessage = (label: string, reason: string): string =>
+  `${label} is running from an outdated copy of its data directory: ${reason}. The copy lacks data that the member acknowledged later. ${COPY_ADVICE}`
 
-const duplicateMessage = (who: string): string =>
-  `${who} is running twice: another process with a copy of the same data directory is connected. ${REMEDY}`
+const duplicateMessage = (label: string): string =>
+  `${label} is running twice: another process with a copy of the same data directory is connected. ${COPY_ADVICE}`
 
 /**
  * Returns an error message if a heartbeat shows that this replica runs from a stale copy, otherwise ''. A
@@ -102,9 +102,9 @@ export class IncarnationRegistry {
   /** ID, term and incarnation nonce of the leader whose report was accepted last. */
   private lastLeader = { id: 0, term: 0, nonce: '' }
   /** The reason why this data directory must not be used again, or ''. */
-  private verdict = ''
+  private rejectionReason = ''
   /** Urgency of unsaved changes. 'now', used for a new incarnation, needs a synced write. */
-  unsaved: '' | 'soon' | 'now' = ''
+  saveUrgency: '' | 'soon' | 'now' = ''
   /** Number of rejected connections. `refusedBecause` is the last reason. */
   rejectedCount = 0
   lastRejectionReason = ''
@@ -115,8 +115,8 @@ export class IncarnationRegistry {
   constructor(self: number, info: IncarnationInfo, stored: Uint8Array | null) {
     this.self = self
     this.ownIncarnation = info
-    const { known, verdict } = decode(stored)
-    if (verdict !== '') throw new IncarnationRejected(verdict)
+    const { known, rejectionReason } = decode(stored)
+    if (rejectionReason !== '') throw new IncarnationRejected(rejectionReason)
     for (const k of known) this.known.set(k.id, k)
   }
 
@@ -158,10 +158,10 @@ export class IncarnationRegistry {
   private findConflict(id: number, info: IncarnationInfo, context: IncarnationContext): Rejection | null {
     const known = this.known.get(id)
     if (known?.nonce === info.nonce) return null
-    const who = `"${context.name}" (member ${id})`
+    const label = `"${context.name}" (member ${id})`
     const staleCopyRejection = (reason: string): Rejection => ({
       code: 'older life',
-      message: staleCopyMessage(who, reason),
+      message: staleCopyMessage(label, reason),
       final: context.isLeader || (context.isLeaderId && context.rival !== null),
     })
     if (known !== undefined && info.began < known.batch)
@@ -176,16 +176,16 @@ export class IncarnationRegistry {
     if (!context.rival.alive)
       return {
         code: 'held',
-        message: `another incarnation of ${who} was connected a moment ago; checking whether it is still running`,
+        message: `another incarnation of ${label} was connected a moment ago; checking whether it is still running`,
       }
-    return { code: 'doubled', message: duplicateMessage(who), final: context.isLeader || context.isLeaderId }
+    return { code: 'doubled', message: duplicateMessage(label), final: context.isLeader || context.isLeaderId }
   }
 
   private adopt(id: number, info: IncarnationInfo): void {
     const known = this.known.get(id)
     if (known?.nonce === info.nonce) return
     this.put({ id, nonce: info.nonce, incarnation: info.incarnation, batch: info.began })
-    this.unsaved = 'now'
+    this.saveUrgency = 'now'
   }
 
   private put(known: KnownIncarnation): void {
@@ -197,8 +197,8 @@ export class IncarnationRegistry {
    * On becoming leader, adopts the provisionally admitted incarnations that are still connected. A
    * disconnected one may be a copy that the last leader rejected, so it is checked again if it returns.
    */
-  onLeadershipChange(leads: boolean, isConnected: (id: number, nonce: string) => boolean): void {
-    if (leads) for (const [id, info] of this.admitted) if (isConnected(id, info.nonce)) this.adopt(id, info)
+  onLeadershipChange(isLeader: boolean, isConnected: (id: number, nonce: string) => boolean): void {
+    if (isLeader) for (const [id, info] of this.admitted) if (isConnected(id, info.nonce)) this.adopt(id, info)
   }
 
   /**
@@ -222,14 +222,14 @@ export class IncarnationRegistry {
     const byLeader = leader !== null && this.isFromLeader(reported, leader)
     for (const k of reported) {
       if (k.id === this.self) continue
-      const mine = this.known.get(k.id)
-      if (mine?.nonce === k.nonce) {
-        if (k.batch <= mine.batch) continue
-        this.put({ ...mine, batch: k.batch })
-        this.unsaved ||= 'soon'
+      const recorded = this.known.get(k.id)
+      if (recorded?.nonce === k.nonce) {
+        if (k.batch <= recorded.batch) continue
+        this.put({ ...recorded, batch: k.batch })
+        this.saveUrgency ||= 'soon'
       } else if (byLeader) {
         this.put(k)
-        this.unsaved = 'now'
+        this.saveUrgency = 'now'
         const connected = this.admitted.get(k.id)
         if (connected === undefined || connected.nonce === k.nonce) continue
         this.admitted.delete(k.id)
@@ -257,28 +257,28 @@ export class IncarnationRegistry {
   /** Drops the record of a removed member, whose ID is never reused. */
   forget(id: number): void {
     this.admitted.delete(id)
-    if (this.known.delete(id)) this.unsaved ||= 'soon'
+    if (this.known.delete(id)) this.saveUrgency ||= 'soon'
   }
 
   /** Marks this data directory as permanently rejected. `encode` includes the reason from now on. */
   markRejected(message: string): void {
-    this.verdict = message
-    this.unsaved = 'now'
+    this.rejectionReason = message
+    this.saveUrgency = 'now'
   }
 
   /** Persists unsaved changes, unless the log is currently failing. */
   async save(log: Pick<LogStore, 'setIncarnations' | 'failed'>): Promise<void> {
-    const { unsaved } = this
-    if (unsaved === '' || log.failed !== null) return
-    this.unsaved = ''
+    const { saveUrgency } = this
+    if (saveUrgency === '' || log.failed !== null) return
+    this.saveUrgency = ''
     // A failed write stays pending in the log until it recovers.
-    await log.setIncarnations(this.encode(), unsaved === 'now').catch(() => {})
+    await log.setIncarnations(this.encode(), saveUrgency === 'now').catch(() => {})
   }
 
   /** Encodes the registry for storage: a little-endian CRC-32 of the rest, then JSON. */
   encode(): Uint8Array {
-    const { verdict } = this
-    const text = Buffer.from(JSON.stringify({ v: 1, verdict, known: [...this.known.values()] }))
+    const { rejectionReason } = this
+    const text = Buffer.from(JSON.stringify({ v: 1, rejectionReason, known: [...this.known.values()] }))
     const out = Buffer.alloc(CRC_BYTES + text.length)
     out.writeUInt32LE(crc32(text))
     out.set(text, CRC_BYTES)
@@ -302,15 +302,15 @@ export const admitIncarnation = (
   })
 }
 
-const decode = (stored: Uint8Array | null): { known: KnownIncarnation[]; verdict: string } => {
+const decode = (stored: Uint8Array | null): { known: KnownIncarnation[]; rejectionReason: string } => {
   const bytes = Buffer.from(stored ?? [])
   const text = bytes.subarray(CRC_BYTES)
   // A lost or corrupt record need not prevent startup, because the other members have theirs.
-  if (text.length === 0 || crc32(text) !== bytes.readUInt32LE()) return { known: [], verdict: '' }
+  if (text.length === 0 || crc32(text) !== bytes.readUInt32LE()) return { known: [], rejectionReason: '' }
   const value = JSON.parse(text.toString()) as Record<string, unknown>
   return {
     known: parseIncarnations(value.known),
-    verdict: typeof value.verdict === 'string' ? value.verdict : '',
+    rejectionReason: typeof value.verdict === 'string' ? value.verdict : '',
   }
 }
 

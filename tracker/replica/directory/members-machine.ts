@@ -32,7 +32,7 @@ export class MembersMachine implements StateMachine {
   }
 
   /** Applies a new configuration. `entry` is null if it came from a restored snapshot. */
-  configured(confState: ConfState, entry: Entry | null): void {
+  onConfigurationChange(confState: ConfState, entry: Entry | null): void {
     const before = this.directory
     this.directory = applyConfiguration(before, confState, entry)
     if (entry === null) return

@@ -4,4 +4,4 @@
 export const MAX_VOTERS = 7
 
 /** Returns the largest odd number up to `n`, at least 1. */
-export const oddUpTo = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)
+export const largestOddUpTo = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)

@@ -16,7 +16,7 @@ export type CandidacyOptions = ElectionTimes & {
 
 export class Candidacy {
   readonly election: Election
-  private readonly o: CandidacyOptions
+  private readonly options: CandidacyOptions
   /**
    * A restarted voter neither votes nor campaigns before this time, because a leader's lease may still depend
    * on it.
@@ -30,7 +30,7 @@ export class Candidacy {
   ignoredVoteRequests = 0
 
   constructor(options: CandidacyOptions, nowMs: number) {
-    this.o = options
+    this.options = options
     this.election = new Election(options, nowMs)
     if (options.skipStartupWait) this.election.skipInitialTimeout(nowMs)
     this.silentUntilMs = options.skipStartupWait ? Number.NEGATIVE_INFINITY : nowMs + this.election.timeoutMs
@@ -57,7 +57,7 @@ export class Candidacy {
     // Fast path, since this runs on every iteration: skip the ranking while the leader is alive.
     if (nowMs < this.election.earliestMs) return this.election.earliestMs
     const voters = getVoters()
-    const { id, preference } = this.o
+    const { id, preference } = this.options
     const rank = rankOf({ id, voters, leader: this.lastLeader, preference })
     return Math.max(this.election.nextCampaignMs(rank, voters.length), this.silentUntilMs)
   }

@@ -10,16 +10,16 @@ export class DiskHealth {
   private readonly reportTtlMs: number
 
   /** A failure report expires after `forgetMs` unless it is repeated. */
-  constructor(forgetMs: number) {
-    this.reportTtlMs = forgetMs
+  constructor(reportTtlMs: number) {
+    this.reportTtlMs = reportTtlMs
   }
 
   /** Records the readiness flag of a frame. Returns true if the member's state changed. */
-  record(member: number, notReady: boolean, nowMs: number): boolean {
-    const was = this.failingUntilMs.has(member)
-    if (notReady) this.failingUntilMs.set(member, nowMs + this.reportTtlMs)
-    else if (was) this.failingUntilMs.delete(member)
-    return was !== notReady
+  record(member: number, diskFailing: boolean, nowMs: number): boolean {
+    const wasReady = this.failingUntilMs.has(member)
+    if (diskFailing) this.failingUntilMs.set(member, nowMs + this.reportTtlMs)
+    else if (wasReady) this.failingUntilMs.delete(member)
+    return wasReady !== diskFailing
   }
 
   isReady(member: number, nowMs: number): boolean {

@@ -98,20 +98,20 @@ test('the successor is the preferred voter among those that are active, healthy 
 })
 
 test('a leadership transfer waits for proposals to apply, is requested once, and times out', () => {
-  const facts = { nowMs: 0, isLeader: true, term: 3, applied: 9, lastIndex: 10, transferee: 0 }
+  const input = { nowMs: 0, isLeader: true, term: 3, applied: 9, lastIndex: 10, transferee: 0 }
   const h = new LeadershipTransfer(2, 3, 2000)
   const both = [progress(1, 10), progress(2, 10)]
-  assert.equal(h.step({ ...facts, progress: both }).kind, 'wait', 'not applied yet')
-  assert.equal(h.step({ ...facts, applied: 10, progress: [progress(2, 9)] }).kind, 'wait')
-  assert.deepEqual(h.step({ ...facts, applied: 10, progress: both }), { kind: 'move', to: 2 })
-  assert.equal(h.step({ ...facts, transferee: 2, progress: both }).kind, 'wait')
-  assert.equal(h.step({ ...facts, isLeader: false, progress: [] }).kind, 'done')
-  assert.equal(h.step({ ...facts, term: 4, progress: both }).kind, 'done')
+  assert.equal(h.step({ ...input, progress: both }).kind, 'wait', 'not applied yet')
+  assert.equal(h.step({ ...input, applied: 10, progress: [progress(2, 9)] }).kind, 'wait')
+  assert.deepEqual(h.step({ ...input, applied: 10, progress: both }), { kind: 'move', to: 2 })
+  assert.equal(h.step({ ...input, transferee: 2, progress: both }).kind, 'wait')
+  assert.equal(h.step({ ...input, isLeader: false, progress: [] }).kind, 'done')
+  assert.equal(h.step({ ...input, term: 4, progress: both }).kind, 'done')
   assert.match(
-    JSON.stringify(h.step({ ...facts, progress: both })),
+    JSON.stringify(h.step({ ...input, progress: both })),
     /leadership transfer to member \d+ timed out/,
   )
   const slow = new LeadershipTransfer(2, 3, 2000)
-  const behind = slow.step({ ...facts, nowMs: 2000, applied: 10, progress: [progress(2, 3)] })
+  const behind = slow.step({ ...input, nowMs: 2000, applied: 10, progress: [progress(2, 3)] })
   assert.match(JSON.stringify(behind), /7 entries behind/)
 })

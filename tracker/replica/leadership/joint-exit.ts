@@ -45,7 +45,7 @@ export class JointExit {
   }
 
   /** Records the configuration that resulted from entry `index`. */
-  configured(confState: ConfState, index: number): void {
+  onConfigurationChange(confState: ConfState, index: number): void {
     const joint = confState.votersOutgoing.length > 0
     if (this.joint && !joint) this.begin(confState, index)
     this.joint = joint

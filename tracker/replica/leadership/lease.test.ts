@@ -13,7 +13,7 @@ const conf = (voters: number[], votersOutgoing: number[] = []) => ({
   learnersNext: [],
   autoLeave: false,
 })
-const facts = {
+const input = {
   self: 1,
   nowMs: 1000,
   confState: conf([1, 2, 3]),
@@ -23,29 +23,29 @@ const facts = {
   ]),
   leaseMs: leaseMs(20, 100),
   ownTermApplied: true,
-  transferred: false,
+  timeoutNowSent: false,
 }
 
 test("a leader's lease starts at its latest timestamp that a majority has echoed", () => {
-  assert.equal(facts.leaseMs, 1710)
-  assert.equal(leaderLeaseUntil(facts), 900 + 1710)
-  assert.equal(leaderLeaseUntil({ ...facts, confState: conf([1, 2, 3, 4, 5]) }), 400 + 1710)
-  assert.equal(leaderLeaseUntil({ ...facts, confState: conf([1, 4, 5]) }), Number.NEGATIVE_INFINITY)
+  assert.equal(input.leaseMs, 1710)
+  assert.equal(leaderLeaseUntil(input), 900 + 1710)
+  assert.equal(leaderLeaseUntil({ ...input, confState: conf([1, 2, 3, 4, 5]) }), 400 + 1710)
+  assert.equal(leaderLeaseUntil({ ...input, confState: conf([1, 4, 5]) }), Number.NEGATIVE_INFINITY)
 })
 
 test('a joint configuration needs echoes from a majority of both halves', () => {
-  assert.equal(leaderLeaseUntil({ ...facts, confState: conf([1, 2, 4], [1, 3, 5]) }), 400 + 1710)
-  assert.equal(leaderLeaseUntil({ ...facts, confState: conf([1], [1, 4, 5]) }), Number.NEGATIVE_INFINITY)
+  assert.equal(leaderLeaseUntil({ ...input, confState: conf([1, 2, 4], [1, 3, 5]) }), 400 + 1710)
+  assert.equal(leaderLeaseUntil({ ...input, confState: conf([1], [1, 4, 5]) }), Number.NEGATIVE_INFINITY)
 })
 
 test("no lease before an entry of the term is applied or after TimeoutNow; a single voter's lease never ends", () => {
-  assert.equal(leaderLeaseUntil({ ...facts, ownTermApplied: false }), Number.NEGATIVE_INFINITY)
-  assert.equal(leaderLeaseUntil({ ...facts, transferred: true }), Number.NEGATIVE_INFINITY)
-  assert.equal(leaderLeaseUntil({ ...facts, confState: conf([1]) }), Number.POSITIVE_INFINITY)
+  assert.equal(leaderLeaseUntil({ ...input, ownTermApplied: false }), Number.NEGATIVE_INFINITY)
+  assert.equal(leaderLeaseUntil({ ...input, timeoutNowSent: true }), Number.NEGATIVE_INFINITY)
+  assert.equal(leaderLeaseUntil({ ...input, confState: conf([1]) }), Number.POSITIVE_INFINITY)
 })
 
 test('a leader that is not a voter does not count itself', () => {
-  assert.equal(leaderLeaseUntil({ ...facts, confState: conf([2, 3]) }), 400 + 1710)
+  assert.equal(leaderLeaseUntil({ ...input, confState: conf([2, 3]) }), 400 + 1710)
 })
 
 test("a follower's lease starts at its echoed timestamp minus the lease age, once the commit index is applied", () => {
@@ -71,7 +71,7 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
         const voters = [1, ...others.map((_, i) => i + 2)]
         const echoed = new Map(others.map(([, ago], i) => [i + 2, -ago * own]))
         const until = leaderLeaseUntil({
-          ...facts,
+          ...input,
           nowMs: 0,
           confState: conf(voters),
           echoed,

@@ -44,7 +44,7 @@ export type LeaderLeaseInput = {
   /** True once an entry of the leader's own term is applied. */
   readonly ownTermApplied: boolean
   /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
-  readonly transferred: boolean
+  readonly timeoutNowSent: boolean
 }
 
 /**
@@ -52,7 +52,7 @@ export type LeaderLeaseInput = {
  * halves.
  */
 export const leaderLeaseUntil = (f: LeaderLeaseInput): number => {
-  if (!f.ownTermApplied || f.transferred) return Number.NEGATIVE_INFINITY
+  if (!f.ownTermApplied || f.timeoutNowSent) return Number.NEGATIVE_INFINITY
   const { voters, votersOutgoing } = f.confState
   // With a single voter, no other member can be elected.
   if (voters.length === 1 && voters[0] === f.self && votersOutgoing.length === 0)

@@ -16,7 +16,7 @@ export type LeaseInput = {
   /** True once an entry of the leader's own term is applied. */
   readonly ownTermApplied: boolean
   /** True if TimeoutNow was sent in this term. */
-  readonly transferred: boolean
+  readonly timeoutNowSent: boolean
   /** If false, reads must not be served, regardless of the lease. */
   readonly readsAllowed: boolean
 }
@@ -61,10 +61,10 @@ export class Leases {
    * from the leader, which resets the election timer.
    */
   processFrame(frame: Frame, status: Status, applied: number): boolean {
-    const leads = status.role === 'leader'
-    this.echoes.recordFrame(frame, leads)
+    const isLeader = status.role === 'leader'
+    this.echoes.recordFrame(frame, isLeader)
     this.echoed = true
-    if (leads || frame.term !== status.term || frame.from !== status.leader) return false
+    if (isLeader || frame.term !== status.term || frame.from !== status.leader) return false
     const { echoMs, leaseAgeMs: ageMs, commit } = frame
     if (frame.isLeader && Number.isFinite(echoMs) && Number.isFinite(ageMs))
       this.grants.add({ echoMs, ageMs, commit }, applied)
@@ -73,13 +73,13 @@ export class Leases {
   }
 
   renew(f: LeaseInput): void {
-    const leads = f.status.role === 'leader'
+    const isLeader = f.status.role === 'leader'
     this.tenure = currentTenure(this.tenure, f.status, f.nowMs)
-    if (leads && !this.echoed && this.lastInputs !== null && same(f, this.lastInputs)) return
-    this.lastInputs = leads ? f : null
+    if (isLeader && !this.echoed && this.lastInputs !== null && same(f, this.lastInputs)) return
+    this.lastInputs = isLeader ? f : null
     this.echoed = false
     if (!f.readsAllowed) this.untilMs = Number.NEGATIVE_INFINITY
-    else if (leads)
+    else if (isLeader)
       this.untilMs = leaderLeaseUntil({
         ...f,
         self: this.self,
@@ -87,7 +87,7 @@ export class Leases {
         leaseMs: this.leaseMs,
       })
     else this.untilMs = this.grants.untilMs(f.applied)
-    if (leads && f.nowMs < this.untilMs) this.announceLease()
+    if (isLeader && f.nowMs < this.untilMs) this.announceLease()
   }
 
   /**
@@ -102,11 +102,11 @@ export class Leases {
   }
 
   stamp(to: number, stamp: Stamp, status: Status, nowMs: number): void {
-    const leads = status.role === 'leader'
+    const isLeader = status.role === 'leader'
     stamp.term = status.term
-    stamp.isLeader = leads
-    stamp.leaseAgeMs = leads && nowMs < this.untilMs ? this.ageMs(nowMs) : Number.POSITIVE_INFINITY
-    stamp.commit = leads ? status.commit : 0
+    stamp.isLeader = isLeader
+    stamp.leaseAgeMs = isLeader && nowMs < this.untilMs ? this.ageMs(nowMs) : Number.POSITIVE_INFINITY
+    stamp.commit = isLeader ? status.commit : 0
     stamp.echoUs = this.echoes.echoFor(to)
   }
 
@@ -130,5 +130,5 @@ const same = (a: LeaseInput, b: LeaseInput): boolean =>
   a.status.term === b.status.term &&
   a.confState === b.confState &&
   a.ownTermApplied === b.ownTermApplied &&
-  a.transferred === b.transferred &&
+  a.timeoutNowSent === b.timeoutNowSent &&
   a.readsAllowed === b.readsAllowed

@@ -127,7 +127,7 @@ const checkEntries = async (
   group: number,
   meta: Meta,
   damaged: Damaged,
-  any: boolean,
+  stopAtFirst: boolean,
 ): Promise<number[]> => {
   const [from, to] = entryRange(group)
   const sizes: number[] = []
@@ -141,7 +141,7 @@ const checkEntries = async (
     const { key, value } = step.value
     const view = new DataView(key.buffer, key.byteOffset, key.byteLength)
     const index = view.getUint32(5) * 2 ** 32 + view.getUint32(9)
-    if (any) return [value.byteLength]
+    if (stopAtFirst) return [value.byteLength]
     // Left over from a compaction whose batch was not synced. The snapshot already covers it.
     if (index <= meta.before.index) continue
     if (index !== at.index + 1)

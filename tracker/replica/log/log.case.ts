@@ -71,10 +71,10 @@ export const replaced = (disk: LogDisk, calls: Partial<LogDisk>): LogDisk =>
     },
   })
 
-export const logCases = (name: string, place: () => Promise<LogLocation>): void => {
+export const logCases = (name: string, location: () => Promise<LogLocation>): void => {
   const withLocation = (title: string, body: (at: LogLocation) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
-      const at = await place()
+      const at = await location()
       try {
         await body(at)
       } finally {

@@ -121,15 +121,15 @@ export interface LogStore {
 export class LogDamaged extends Error {
   override readonly name = 'LogDamaged'
   readonly location: string
-  constructor(place: string, what: string, options?: ErrorOptions) {
+  constructor(location: string, what: string, options?: ErrorOptions) {
     super(
-      `the Raft log is damaged: ${what} (${place}). This replica will not start, because it may have lost ` +
+      `the Raft log is damaged: ${what} (${location}). This replica will not start, because it may have lost ` +
         'changes that it had acknowledged. If other replicas of the cluster are running, delete this data directory ' +
         'and restart the replica, which then rejoins as a new member. Otherwise restore a backup, or delete the ' +
         'directory to start with an empty tracker (clients announce again within one interval).',
       options,
     )
-    this.location = place
+    this.location = location
   }
 }
 

@@ -153,16 +153,16 @@ test('unsynced batches that reached the disk out of order are detected', async (
 })
 
 test('a log without per-batch fsync detects a machine crash', async () => {
-  const loose = { group: 0, allowUnsyncedWrites: true }
+  const unsynced = { group: 0, allowUnsyncedWrites: true }
   let disk = memoryDisk()
-  let log = await openLog(disk, loose)
+  let log = await openLog(disk, unsynced)
   await log.append({ hardState: state, entries: entries(1, 3, 1), sync: false })
   await log.close()
-  log = await openLog(disk, loose)
+  log = await openLog(disk, unsynced)
   assert.equal(log.uncleanShutdown, false)
   await log.append({ hardState: null, entries: entries(4, 5, 1), sync: false })
   disk = disk.crash()
-  log = await openLog(disk, loose)
+  log = await openLog(disk, unsynced)
   assert.equal(log.uncleanShutdown, true)
 })
 

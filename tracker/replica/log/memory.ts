@@ -49,8 +49,8 @@ class Memory implements MemoryDisk {
   private crashed = false
   private boot = 1
 
-  constructor(place: string) {
-    this.location = place
+  constructor(location: string) {
+    this.location = location
   }
 
   async prepareDirectory(): Promise<boolean> {

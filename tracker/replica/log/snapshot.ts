@@ -76,7 +76,7 @@ export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): 
     const bytes = Buffer.from(piece.buffer, piece.byteOffset, piece.byteLength)
     for (let at = 0; at < bytes.length; ) {
       if (ended) throw damaged('the snapshot file does not match its record')
-      const frame = assembler.held > 0 ? null : completeFrameAt(bytes, at)
+      const frame = assembler.buffered > 0 ? null : completeFrameAt(bytes, at)
       if (frame === null) at += assembler.add(bytes, at)
       else at += frame.length
       const whole = frame ?? assembler.completeFrame()
@@ -107,21 +107,21 @@ const completeFrameAt = (bytes: Buffer, at: number): Buffer | null => {
 /** Reassembles a frame that spans several reads, in a reused buffer. */
 class FrameAssembler {
   private bytes = Buffer.allocUnsafe(64 * 1024)
-  held = 0
+  buffered = 0
 
   /** Total length of the frame, or the header size while the header is incomplete. */
   get length(): number {
-    return this.held < HEADER_BYTES ? HEADER_BYTES : HEADER_BYTES + this.bytes.readUInt32LE(0)
+    return this.buffered < HEADER_BYTES ? HEADER_BYTES : HEADER_BYTES + this.bytes.readUInt32LE(0)
   }
 
   /** Consumes this frame's bytes from `piece`. Returns how many it consumed. */
   add(piece: Buffer, at: number): number {
-    const n = Math.min(this.length - this.held, piece.length - at)
-    this.bytes.set(piece.subarray(at, at + n), this.held)
-    this.held += n
+    const n = Math.min(this.length - this.buffered, piece.length - at)
+    this.bytes.set(piece.subarray(at, at + n), this.buffered)
+    this.buffered += n
     if (this.length > this.bytes.length && this.length <= HEADER_BYTES + CHUNK_LIMIT_BYTES) {
       const larger = Buffer.allocUnsafe(this.length)
-      larger.set(this.bytes.subarray(0, this.held))
+      larger.set(this.bytes.subarray(0, this.buffered))
       this.bytes = larger
     }
     return n
@@ -130,8 +130,8 @@ class FrameAssembler {
   /** Returns the complete frame, valid until the next `add`, or null if it is incomplete. */
   completeFrame(): Buffer | null {
     const { length } = this
-    if (this.held < HEADER_BYTES || this.held < length) return null
-    this.held = 0
+    if (this.buffered < HEADER_BYTES || this.buffered < length) return null
+    this.buffered = 0
     return this.bytes.subarray(0, length)
   }
 }

@@ -43,19 +43,19 @@ export type MembershipReply = {
 }
 
 export class MembershipController {
-  private readonly o: MembershipControllerOptions
+  private readonly options: MembershipControllerOptions
   private busy = false
   private dueMs = Number.NEGATIVE_INFINITY
   /** What the next automatic change is waiting for, or '' if nothing. Shown in the status. */
   pendingReason = ''
 
   constructor(options: MembershipControllerOptions) {
-    this.o = options
+    this.options = options
   }
 
   /** Handles an administrator's request. Resolves with the outcome and a human-readable message. */
   async request(request: MembershipRequest): Promise<MembershipReply> {
-    const view = this.o.view()
+    const view = this.options.view()
     if (!view.isLeader) return reply(false, notLeaderMessageOf(view), true)
     if (this.busy) return reply(false, 'a membership change is already in progress: retry in a moment', true)
     return await this.execute(decideRequest(view, request), request.kind === 'transfer')
@@ -75,7 +75,7 @@ export class MembershipController {
   async runOnce(nowMs: number): Promise<void> {
     if (this.busy || nowMs < this.dueMs) return
     this.dueMs = nowMs + RECONCILE_INTERVAL_MS
-    const step = planMembershipChange(this.o.view())
+    const step = planMembershipChange(this.options.view())
     this.pendingReason = step?.kind === 'wait' ? step.message : ''
     if (step?.kind === 'change' || step?.kind === 'transfer') await this.execute(step, false)
   }
@@ -87,7 +87,7 @@ export class MembershipController {
     this.busy = true
     try {
       if (step.kind === 'transfer') return await this.transferLeadership(step, transferRequested)
-      const outcome = await this.o.propose(step.change)
+      const outcome = await this.options.propose(step.change)
       if (outcome === 'refused')
         return reply(false, 'another membership change was in progress: retry the request', true)
       if (outcome === 'unknown')
@@ -96,7 +96,7 @@ export class MembershipController {
           'the membership change timed out and may still be committed: check `skep ctl members`',
           true,
         )
-      this.o.onChanged(step.message)
+      this.options.onChanged(step.message)
       if (step.change.transition === 'joint-explicit') this.dueMs = Number.NEGATIVE_INFINITY
       return reply(true, step.message)
     } finally {
@@ -108,9 +108,9 @@ export class MembershipController {
     step: Extract<MembershipStep, { kind: 'transfer' }>,
     requested: boolean,
   ): Promise<MembershipReply> {
-    const error = await this.o.transfer(step.to)
+    const error = await this.options.transfer(step.to)
     if (error !== '') return reply(false, error, true)
-    const to = nameOf(this.o.view().directory, step.to)
+    const to = nameOf(this.options.view().directory, step.to)
     return requested
       ? reply(true, `${to} is now the leader`)
       : reply(false, `${step.message}: done, so repeat the request on ${to}`, true)
@@ -131,16 +131,16 @@ export class MembershipController {
   }
 
   private async reply(query: MembershipQuery): Promise<MembershipResponse> {
-    const { clusterId, memberId: id, name, birth } = this.o.identity
+    const { clusterId, memberId: id, name, birth } = this.options.identity
     if (query.ask === 'who' || query.ask === 'pledge') return { is: 'member', name, clusterId, id }
     if (query.clusterId !== clusterId)
       return { is: 'refused', sentence: `"${name}" belongs to cluster ${clusterId}`, final: true }
-    const { members } = this.o.view().directory
+    const { members } = this.options.view().directory
     if (query.ask === 'record') return { is: 'record', clusterId, birth, members }
-    if (query.ask === 'join' && (query.level ?? 1) < this.o.clusterVersion())
+    if (query.ask === 'join' && (query.level ?? 1) < this.options.clusterVersion())
       return {
         is: 'refused',
-        sentence: tooOldMessage(this.o.clusterVersion(), query.name, query.level ?? 1),
+        sentence: tooOldMessage(this.options.clusterVersion(), query.name, query.level ?? 1),
         final: true,
       }
     const request: MembershipRequest =
@@ -148,7 +148,7 @@ export class MembershipController {
     if (query.ask === 'leave' && !members.some((m) => m.id === query.id))
       return { is: 'done', sentence: 'no longer a member', members }
     const done = await this.request(request)
-    const view = this.o.view()
+    const view = this.options.view()
     const stillMember = view.directory.members.some((m) => m.id === query.id)
     // A leaving member must stay until the joint configuration ends, because its vote may be needed.
     if (done.ok && query.ask === 'leave' && stillMember) return { is: 'later', sentence: done.message }

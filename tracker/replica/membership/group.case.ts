@@ -44,10 +44,10 @@ export class Node {
   readonly replica: Replica
   readonly transfers: SnapshotTransfers
   readonly controller: MembershipController
-  readonly heard = new Map<number, number>()
+  readonly lastContactMs = new Map<number, number>()
   readonly told: string[] = []
   readonly removedIds: number[]
-  up = true
+  isUp = true
 
   private constructor(group: Group, identity: Identity, disk: MemoryDisk, log: LogStore, machine: Machines) {
     this.group = group
@@ -80,11 +80,11 @@ export class Node {
     const source = {
       nextDueMs: (ms: number) => numbers.nextDueMs(ms),
       next: () => numbers.next(),
-      proposed: (ok: boolean) => numbers.proposed(ok),
-      leading: () => {},
-      lost: () => this.transfers.retainOnly(null),
-      configured: (...args: Parameters<MembersMachine['configured']>) => {
-        this.machine.configured(...args)
+      onProposed: (ok: boolean) => numbers.onProposed(ok),
+      onBecameLeader: () => {},
+      onLostLeadership: () => this.transfers.retainOnly(null),
+      onConfigurationChange: (...args: Parameters<MembersMachine['onConfigurationChange']>) => {
+        this.machine.onConfigurationChange(...args)
         this.transfers.retainOnly(new Set(idsOf(args[0])))
       },
     }
@@ -135,7 +135,7 @@ export class Node {
       directory: this.machine.directory,
       lastIndex: replica.status.lastIndex,
       progress: replica.isLeader ? replica.progress() : [],
-      msSinceContact: new Map([...this.heard].map(([id, ms]) => [id, group.nowMs - ms])),
+      msSinceContact: new Map([...this.lastContactMs].map(([id, ms]) => [id, group.nowMs - ms])),
       deadAfterMs: 1000,
       maxVoters: group.maxVoters,
       autoPromote: group.autoPromote,
@@ -155,19 +155,19 @@ export class Node {
   }
 
   async work(): Promise<boolean> {
-    let did = false
+    let didWork = false
     for (
       let what = this.replica.runOnce(this.group.nowMs);
       what !== IDLE;
       what = this.replica.runOnce(this.group.nowMs)
     ) {
-      did = true
+      didWork = true
       if (what !== WRITING) continue
       await this.replica.writing
       this.replica.finish(this.group.nowMs)
     }
     this.transfers.runOnce(this.group.nowMs)
-    return did
+    return didWork
   }
 }
 
@@ -198,21 +198,21 @@ export class Group {
   }
 
   kill(id: number): void {
-    this.nodes.get(id)!.up = false
+    this.nodes.get(id)!.isUp = false
   }
 
   async restart(id: number): Promise<Node> {
     const old = this.nodes.get(id)!
-    old.up = false
+    old.isUp = false
     return this.start(old.identity, old.disk.crash())
   }
 
-  get living(): Node[] {
-    return [...this.nodes.values()].filter((n) => n.up)
+  get liveNodes(): Node[] {
+    return [...this.nodes.values()].filter((n) => n.isUp)
   }
 
   get leader(): Node | undefined {
-    return this.living
+    return this.liveNodes
       .filter((n) => n.replica.isLeader)
       .sort((a, b) => b.replica.status.term - a.replica.status.term)[0]
   }
@@ -222,7 +222,7 @@ export class Group {
    */
   async elect(): Promise<void> {
     for (let i = 0; i < 20 && this.leader === undefined; i++) {
-      const { living: liveMember } = this
+      const { liveNodes: liveMember } = this
       liveMember[i % liveMember.length]!.replica.campaign()
       await this.until(() => this.leader !== undefined, 15)
     }
@@ -236,17 +236,17 @@ export class Group {
       this.nowMs += TICK_MS
       for (let busy = true; busy; ) {
         busy = false
-        for (const n of this.living) busy = (await n.work()) || busy
+        for (const n of this.liveNodes) busy = (await n.work()) || busy
         for (const { from, to, message } of this.inFlight.splice(0)) {
           const node = this.nodes.get(to)
-          if (node?.up !== true || this.nodes.get(from)?.up !== true) continue
-          node.heard.set(from, this.nowMs)
+          if (node?.isUp !== true || this.nodes.get(from)?.isUp !== true) continue
+          node.lastContactMs.set(from, this.nowMs)
           node.replica.step(message, this.nowMs)
           busy = true
         }
         await new Promise((resolve) => setImmediate(resolve))
       }
-      for (const n of this.living) void n.controller.runOnce(this.nowMs)
+      for (const n of this.liveNodes) void n.controller.runOnce(this.nowMs)
     }
     return what()
   }
@@ -257,7 +257,7 @@ export class Group {
     let parts = 0
     const removedMembers = (): StreamFailed => new StreamFailed('the bulk connection is down')
     const isConnected = (): boolean =>
-      node?.up === true && this.nodes.get(to) === node && this.nodes.get(from)?.up === true
+      node?.isUp === true && this.nodes.get(to) === node && this.nodes.get(from)?.isUp === true
     const sink = isConnected() ? node!.transfers.stream({ group: 0, from, head, totalBytes }) : null
     const usable = sink !== null && !('message' in sink) ? sink : null
     const first =

@@ -32,10 +32,10 @@ const write = async (g: Group, ...numbers: number[]): Promise<void> => {
 const assertConverged = async (g: Group): Promise<void> => {
   const same = (): boolean => {
     const leader = g.leader
-    return leader !== undefined && g.living.every((n) => n.replica.applied === leader.replica.applied)
+    return leader !== undefined && g.liveNodes.every((n) => n.replica.applied === leader.replica.applied)
   }
   assert.ok(await g.until(same))
-  for (const n of g.living) {
+  for (const n of g.liveNodes) {
     assert.equal(n.counter.sum, g.leader!.counter.sum)
     assert.deepEqual(n.machine.directory, g.leader!.machine.directory)
     const sorted = (ids: readonly number[]): number[] => [...ids].sort()
@@ -123,7 +123,7 @@ test("a new member with a lost voter's name replaces it in one change, and the o
   assert.ok(await g.until(() => !g.leader!.machine.directory.members.some((m) => m.id === lost)))
   await assertConverged(g)
   assert.equal(voters(g), 'r0 r1 r2')
-  for (const n of g.living) {
+  for (const n of g.liveNodes) {
     const { directory } = n.machine
     const { confState, applied } = n.replica
     assert.deepEqual(
@@ -149,7 +149,7 @@ test('the directory survives a full restart, from the log and from a snapshot', 
   for (const snapshot of [false, true]) {
     const g = await three()
     if (snapshot)
-      for (const n of g.living) await n.replica.snapshots.take(n.replica.applied, n.replica.confState)
+      for (const n of g.liveNodes) await n.replica.snapshots.take(n.replica.applied, n.replica.confState)
     const before = g.leader!.machine.directory
     for (const id of [1, 2, 3]) await g.restart(id)
     if (snapshot) assert.deepEqual(g.nodes.get(3)!.machine.directory, before)
@@ -168,7 +168,7 @@ test('a leaving leader transfers leadership and is removed, and another voter is
     view: () => old.view(),
     controller: old.controller,
     query: async (address, query) => {
-      const node = g.living.find((n) => `${n.identity.name}:1` === address)
+      const node = g.liveNodes.find((n) => `${n.identity.name}:1` === address)
       return node!.controller.handleQuery(query)
     },
     now: () => g.nowMs,
@@ -194,7 +194,7 @@ test('a leaving follower is released only after the joint configuration ends', a
   const g = await three()
   g.autoPromote = false
   const leader = g.leader!
-  const leaver = g.living.find((n) => n !== leader)!
+  const leaver = g.liveNodes.find((n) => n !== leader)!
   const result: string[] = []
   const left = leaveGroup({
     identity: leaver.identity,
@@ -248,7 +248,7 @@ test('of two concurrent requests, one succeeds and the other is told to retry', 
   await g.until(() => false, 5)
   assert.deepEqual([(await one).ok, (await two).ok], [true, false])
   assert.match((await two).message, /already in progress/)
-  const follower = g.living.find((n) => !n.replica.isLeader)!
+  const follower = g.liveNodes.find((n) => !n.replica.isLeader)!
   const message = (await follower.controller.request({ kind: 'remove', target: 'r7' })).message
   assert.match(message, /this replica is not the leader: send the request to r\d through its own control API/)
 })

@@ -8,7 +8,7 @@
 import { nameOf } from '../directory/directory.ts'
 import { renumber } from './renumber.ts'
 import { addressChangeStep, isAlive, bestLeader, byName, isCaughtUp, confChangeTo, checkQuorum, evenVotersMessage, isLearner, isVoter, isJoint, describeLag, memberOf, names, promotable, type MembershipStep, type ClusterView, wait } from './view.ts'
-import { oddUpTo } from '../directory/voters.ts'
+import { largestOddUpTo } from '../directory/voters.ts'
 
 /**
  * Returns the next automatic step, or null if there is nothing to do. A `wait` step gives the reason for the
@@ -40,7 +40,7 @@ const leaveJoint = (v: ClusterView): MembershipStep | null => {
 
 /** Updates the directory for a member that advertises a new address. */
 const updateAddress = (v: ClusterView): MembershipStep | null => {
-  for (const { id, address } of v.moved ?? []) {
+  for (const { id, address } of v.movedMembers ?? []) {
     const known = v.directory.members.find((m) => m.id === id)
     if (known !== undefined && known.address !== address) return addressChangeStep(v, known, address)
   }
@@ -107,7 +107,7 @@ const replace = (v: ClusterView): MembershipStep | null => {
 const promoteLearners = (v: ClusterView): MembershipStep | null => {
   const { voters, learners } = v.confState
   const ready = promotable(v)
-  const target = oddUpTo(Math.min(voters.length + ready.length, v.maxVoters))
+  const target = largestOddUpTo(Math.min(voters.length + ready.length, v.maxVoters))
   if (target <= voters.length) return null
   const chosen = ready.slice(0, target - voters.length)
   const next = [...voters, ...chosen]

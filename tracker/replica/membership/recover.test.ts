@@ -33,13 +33,13 @@ const write = async (g: Group, ...numbers: number[]): Promise<void> => {
   g.leader!.numbers.queue.push(...numbers)
   const { sum } = g.leader!.counter
   const goal = sum + numbers.reduce((a, b) => a + b, 0)
-  assert.ok(await g.until(() => g.living.every((n) => n.counter.sum === goal)))
+  assert.ok(await g.until(() => g.liveNodes.every((n) => n.counter.sum === goal)))
 }
 
 /** Stops all nodes, recovers `who` and restarts it in a new group. */
-const recovered = async (g: Group, who: number): Promise<{ node: Node; alone: Group; text: string }> => {
+const recovered = async (g: Group, who: number): Promise<{ node: Node; isSoleVoter: Group; text: string }> => {
   const old = g.nodes.get(who)!
-  for (const n of g.living) g.kill(n.id)
+  for (const n of g.liveNodes) g.kill(n.id)
   const disk = old.disk.crash()
   const log = await openLog(disk, OPTIONS)
   const before = { last: log.lastIndex, hard: log.hardState }
@@ -50,16 +50,16 @@ const recovered = async (g: Group, who: number): Promise<{ node: Node; alone: Gr
   assert.ok(report.done)
   assert.deepEqual({ ...report, done: false }, dry)
   await log.close()
-  const alone = await Group.create()
-  const node = await alone.start(old.identity, disk.crash())
-  await alone.elect()
-  return { node, alone, text: report.sentences.join('\n') }
+  const isSoleVoter = await Group.create()
+  const node = await isSoleVoter.start(old.identity, disk.crash())
+  await isSoleVoter.elect()
+  return { node, isSoleVoter, text: report.sentences.join('\n') }
 }
 
 test('one of three members recovers with all its data and rejects the others', async () => {
   const g = await bootstrapped()
   await write(g, 1, 10, 100)
-  const { node, alone, text } = await recovered(g, 2)
+  const { node, isSoleVoter, text } = await recovered(g, 2)
   assert.equal(node.counter.sum, 111)
   assert.deepEqual([node.replica.confState.voters, node.replica.confState.learners], [[2], []])
   assert.deepEqual(
@@ -74,7 +74,7 @@ test('one of three members recovers with all its data and rejects the others', a
   const { confState, applied } = node.replica
   assert.equal(checkAdmission(directory, confState, applied, { from: 3, name: 'r2' })?.code, 'removed member')
   node.numbers.queue.push(1000)
-  assert.ok(await alone.until(() => node.counter.sum === 1111))
+  assert.ok(await isSoleVoter.until(() => node.counter.sum === 1111))
   assert.match(text, /r1 continues as the only member, with all log entries up to index \d+/)
   assert.match(text, /Removed from the cluster: r0 \(member 1\), r2 \(member 3\)/)
   assert.match(text, /no removed member is running/)
@@ -84,7 +84,7 @@ test('entries not known to be committed are kept and counted', async () => {
   const g = await bootstrapped()
   await write(g, 1)
   const leader = g.leader!
-  for (const n of g.living) if (n !== leader) g.kill(n.id)
+  for (const n of g.liveNodes) if (n !== leader) g.kill(n.id)
   leader.numbers.queue.push(50)
   await g.until(() => false, 2)
   const log = await openLog(leader.disk.crash(), OPTIONS)
@@ -135,10 +135,10 @@ test('recovery reads names from the snapshot and is idempotent', async () => {
   void g.leader!.controller.request({ kind: 'add', id: 9, name: 'r9', address: 'r9:1' })
   assert.ok(await g.until(() => one.machine.directory.members.some((m) => m.id === 9)))
   await one.replica.snapshots.take(one.replica.applied, one.replica.confState)
-  const { node, alone, text } = await recovered(g, 1)
+  const { node, isSoleVoter, text } = await recovered(g, 1)
   assert.match(text, /r1 \(member 2\), r2 \(member 3\), r9 \(member 9, learner\)/)
   assert.equal(node.counter.sum, 5)
-  alone.kill(1)
+  isSoleVoter.kill(1)
   const log = await openLog(node.disk.crash(), OPTIONS)
   const again = await recover(log, await testCore(), true, 1)
   assert.deepEqual([again.done, again.sentences], [false, ['r0 is already the only member: start it normally']])

@@ -7,7 +7,7 @@
 
 import { addressOf, MAX_MEMBERS, type Member, nameOf } from '../directory/directory.ts'
 import { numberForNewMember } from './renumber.ts'
-import { addressChangeStep, isAlive, bestLeader, byName, isCaughtUp, confChangeTo, checkQuorum, done, evenVotersMessage, find, isLearner, isVoter, isJoint, describeLag, memberOf, names, promotable, refuse, rejectPermanently, type MembershipStep, describeSilence, type ClusterView, wait } from './view.ts'
+import { addressChangeStep, isAlive, bestLeader, byName, isCaughtUp, confChangeTo, checkQuorum, done, evenVotersMessage, find, isLearner, isVoter, isJoint, describeLag, memberOf, names, promotable, reject, rejectPermanently, type MembershipStep, describeSilence, type ClusterView, wait } from './view.ts'
 import { MAX_VOTERS } from '../directory/voters.ts'
 
 export type MembershipRequest =
@@ -29,13 +29,13 @@ export type MembershipRequest =
 
 /** Returns the next step for a request. */
 export const decideRequest = (v: ClusterView, request: MembershipRequest): MembershipStep => {
-  if (!v.isLeader) return refuse(notLeaderMessageOf(v))
+  if (!v.isLeader) return reject(notLeaderMessageOf(v))
   if (isJoint(v.confState))
     return wait(
       'a joint membership change is already in progress: retry in a moment',
     )
   const quorumError = checkQuorum(v, v.confState.voters)
-  if (quorumError !== null) return refuse(`cannot change membership without a quorum: ${quorumError}`)
+  if (quorumError !== null) return reject(`cannot change membership without a quorum: ${quorumError}`)
   if (request.kind === 'add') return add(v, request)
   if (request.kind === 'transfer') return transfer(v, request.to)
   const ids: number[] = []
@@ -44,7 +44,7 @@ export const decideRequest = (v: ClusterView, request: MembershipRequest): Membe
     if (typeof id === 'string') {
       // Removal is idempotent, because the client may have missed the first response.
       const removedMembers = v.directory.removed.some((m) => m.name === text || String(m.id) === text)
-      return request.kind === 'remove' && removedMembers ? done(id) : refuse(id)
+      return request.kind === 'remove' && removedMembers ? done(id) : reject(id)
     }
     if (!ids.includes(id)) ids.push(id)
   }
@@ -97,7 +97,7 @@ const add = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }>): Me
     (m) => m.name !== r.name && m.address === r.address && isAlive(v, m.id),
   )
   if (other !== undefined)
-    return refuse(
+    return reject(
       `${r.address} is already used by the running member ${other.name}: give ${r.name} a different address`,
     )
   return addNewMember(v, member)
@@ -118,7 +118,7 @@ const addNewMember = (v: ClusterView, member: Member): MembershipStep => {
   const same = v.directory.members.filter((m) => m.name === member.name)
   const liveMember = same.find((m) => isAlive(v, m.id))
   if (liveMember !== undefined)
-    return refuse(
+    return reject(
       `a member named ${member.name} is already running at ${liveMember.address || 'an unknown address'} (member ${liveMember.id}): ` +
         'choose another --name, or stop that member first if this replica should replace it',
     )
@@ -126,7 +126,7 @@ const addNewMember = (v: ClusterView, member: Member): MembershipStep => {
   const stale = same.filter((m) => isLearner(v, m.id)).map((m) => m.id)
   const lost = same.find((m) => isVoter(v, m.id))
   if (v.directory.members.length - stale.length >= MAX_MEMBERS)
-    return refuse(
+    return reject(
       `the cluster already has the maximum of ${MAX_MEMBERS} members: remove one first (skep ctl remove)`,
     )
   const kept = learners.filter((id) => !stale.includes(id))
@@ -143,15 +143,15 @@ const promote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
   if (wanted.length === 0) return done(`${names(v, ids)} ${verb(ids, 'is already a voter', 'are already voters')}`)
   for (const id of wanted)
     if (!isCaughtUp(v, id))
-      return refuse(
+      return reject(
         `${describeLag(v, id)}: a voter that has not caught up would delay commits. Promote it later`,
       )
   // A learner with the name of a lost voter replaces that voter.
   const replaced = wanted.flatMap((id) => lostVotersWithSameName(v, id))
   const voters = [...v.confState.voters.filter((id) => !replaced.includes(id)), ...wanted]
   if (voters.length > MAX_VOTERS)
-    return refuse(`${voters.length} voters would exceed the maximum of ${MAX_VOTERS}; more voters only slow down commits`)
-  if (voters.length % 2 === 0) return refuse(evenPromotionMessage(v, voters, wanted))
+    return reject(`${voters.length} voters would exceed the maximum of ${MAX_VOTERS}; more voters only slow down commits`)
+  if (voters.length % 2 === 0) return reject(evenPromotionMessage(v, voters, wanted))
   return change(
     v,
     voters,
@@ -178,9 +178,9 @@ const demote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
   const wanted = ids.filter((id) => isVoter(v, id))
   if (wanted.length === 0) return done(`${names(v, ids)} ${verb(ids, 'is already a learner', 'are already learners')}`)
   const voters = v.confState.voters.filter((id) => !wanted.includes(id))
-  if (voters.length === 0) return refuse('cannot demote all voters: at least one voter must remain')
+  if (voters.length === 0) return reject('cannot demote all voters: at least one voter must remain')
   if (voters.length % 2 === 0)
-    return refuse(
+    return reject(
       `${evenVotersMessage(voters.length)}: ` + `demote a second voter at the same time (one of ${names(v, byName(v, voters))})`,
     )
   if (wanted.includes(v.self)) return transferAway(v, voters, 'demoted')
@@ -192,7 +192,7 @@ const remove = (v: ClusterView, id: number): MembershipStep => {
   const name = nameOf(v.directory, id)
   const { voters } = v.confState
   if (v.directory.members.length === 1)
-    return refuse(
+    return reject(
       `cannot remove ${name}, the only member: to delete the cluster, stop it with --purge-on-stop (or skep ctl stop --purge)`,
     )
   if (isLearner(v, id)) return change(v, voters, [], [id], `${name} is removed`)
@@ -231,7 +231,7 @@ const replaceLastVoter = (v: ClusterView, id: number): MembershipStep => {
   const successor = promotable(v)[0]
   const name = nameOf(v.directory, id)
   if (successor === undefined)
-    return refuse(
+    return reject(
       `cannot remove ${name}: it is the only voter, and no learner has caught up to replace it. ` +
         'Wait for a learner to catch up (skep ctl members), or promote one first',
     )
@@ -247,13 +247,13 @@ const replaceLastVoter = (v: ClusterView, id: number): MembershipStep => {
 const transfer = (v: ClusterView, to: string): MembershipStep => {
   if (to === '') return transferAway(v, v.confState.voters, '')
   const id = find(v, to)
-  if (typeof id === 'string') return refuse(id)
+  if (typeof id === 'string') return reject(id)
   if (id === v.self) return done(`${nameOf(v.directory, id)} is already the leader`)
   if (!isVoter(v, id))
-    return refuse(
+    return reject(
       `${nameOf(v.directory, id)} is a learner and cannot become the leader: promote it first (skep ctl promote)`,
     )
-  if (!isCaughtUp(v, id)) return refuse(`${describeLag(v, id)}: it cannot become the leader now`)
+  if (!isCaughtUp(v, id)) return reject(`${describeLag(v, id)}: it cannot become the leader now`)
   return { kind: 'transfer', to: id, message: `transferring leadership to ${nameOf(v.directory, id)}` }
 }
 
@@ -264,9 +264,9 @@ const transfer = (v: ClusterView, to: string): MembershipStep => {
 const transferAway = (v: ClusterView, among: readonly number[], nextAction: string): MembershipStep => {
   const to = bestLeader(v, among)
   if (v.confState.voters.length === 1)
-    return refuse(`${nameOf(v.directory, v.self)} is the only voter, so no other member can become the leader`)
+    return reject(`${nameOf(v.directory, v.self)} is the only voter, so no other member can become the leader`)
   if (to === null)
-    return refuse(
+    return reject(
       `${nameOf(v.directory, v.self)} is the leader, and no other voter is reachable and up to date: ` +
         byName(
           v,
@@ -291,7 +291,7 @@ const change = (
   message: string,
 ): MembershipStep => {
   const quorumError = checkQuorum(v, voters)
-  if (quorumError !== null) return refuse(quorumError)
+  if (quorumError !== null) return reject(quorumError)
   const { confState } = v
   const learners = [...confState.voters, ...confState.learners].filter(
     (id) => !voters.includes(id) && !removedMembers.includes(id),

@@ -31,7 +31,7 @@ export type ClusterView = {
   /** If false, members are promoted only on request, for example by the operator. */
   readonly autoPromote: boolean
   /** Members that advertise an address other than the one in the directory. */
-  readonly moved?: readonly { readonly id: number; readonly address: string }[]
+  readonly movedMembers?: readonly { readonly id: number; readonly address: string }[]
   /** Requested member numbers (`--id`) by ID. Absent if the cluster version does not support numbers. */
   readonly desiredNumbers?: ReadonlyMap<number, number>
   /** Returns the host:port of a member's control API, or '' if it is unknown. */
@@ -74,7 +74,7 @@ export type MembershipStep =
   /** The request is rejected. If `final` is true, a retry can never succeed. */
   | { readonly kind: 'refused'; readonly message: string; readonly final?: boolean }
 
-export const refuse = (message: string): MembershipStep => ({ kind: 'refused', message })
+export const reject = (message: string): MembershipStep => ({ kind: 'refused', message })
 export const rejectPermanently = (message: string): MembershipStep => ({ kind: 'refused', message, final: true })
 export const wait = (message: string): MembershipStep => ({ kind: 'wait', message })
 export const done = (message: string): MembershipStep => ({ kind: 'done', message })

@@ -70,7 +70,7 @@ const LIMITS = {
 const MAX_CATCH_UP_TICKS = 3
 
 export class Replica {
-  private readonly o: ReplicaOptions
+  private readonly options: ReplicaOptions
   private readonly handle: number
   readonly proposals = new Proposals()
   private hardState: HardState
@@ -93,7 +93,7 @@ export class Replica {
   installing: SnapshotRecord | null = null
   /** The write in progress after `turn` returned `WRITING`. Rejects with LogWriteFailed. */
   writing: Promise<void> = Promise.resolve()
-  cycles = 0
+  busyIterations = 0
   writes = 0
   appliedEntries = 0
   droppedProposals = 0
@@ -101,7 +101,7 @@ export class Replica {
   /** The log must be open and the state machine restored with `restoreSnapshot`. */
   constructor(options: ReplicaOptions, nowMs: number) {
     const { core, log, machine, snapshotLogBytes } = options
-    this.o = options
+    this.options = options
     const { snapshot } = log
     this.applied = snapshot?.index ?? 0
     this.appliedTerm = snapshot?.term ?? 0
@@ -128,11 +128,11 @@ export class Replica {
   /** True if this replica is the only voter. */
   get isSoleVoter(): boolean {
     const { voters, votersOutgoing } = this.confState
-    return voters.length === 1 && voters[0] === this.o.id && votersOutgoing.length === 0
+    return voters.length === 1 && voters[0] === this.options.id && votersOutgoing.length === 0
   }
 
   campaign(): void {
-    this.o.core.campaign(this.handle)
+    this.options.core.campaign(this.handle)
   }
 
   /**
@@ -141,7 +141,7 @@ export class Replica {
    */
   step(message: Uint8Array, nowMs: number): Result {
     this.tick(nowMs)
-    return this.o.core.step(this.handle, message)
+    return this.options.core.step(this.handle, message)
   }
 
   /** Steps a MsgSnap whose snapshot is on disk as `record`. */
@@ -152,11 +152,11 @@ export class Replica {
 
   /** Proposes a standalone entry. Resolves when its outcome is known or `proposals.abandon` is called. */
   propose(data: Uint8Array): Promise<Outcome> {
-    return this.proposeStandalone(false, () => this.o.core.propose(this.handle, data))
+    return this.proposeStandalone(false, () => this.options.core.propose(this.handle, data))
   }
 
   proposeConfChange(change: ConfChange): Promise<Outcome> {
-    return this.proposeStandalone(true, () => this.o.core.proposeConfChange(this.handle, change))
+    return this.proposeStandalone(true, () => this.options.core.proposeConfChange(this.handle, change))
   }
 
   private proposeStandalone(change: boolean, propose: () => Result): Promise<Outcome> {
@@ -165,21 +165,21 @@ export class Replica {
   }
 
   progress(): Progress[] {
-    return this.o.core.progress(this.handle)
+    return this.options.core.progress(this.handle)
   }
 
   transferLeadership(to: number): void {
-    this.o.core.transferLeadership(this.handle, to)
+    this.options.core.transferLeadership(this.handle, to)
   }
 
   reportSnapshot(to: number, ok: boolean): void {
-    this.o.core.reportSnapshot(this.handle, to, ok)
+    this.options.core.reportSnapshot(this.handle, to, ok)
   }
 
   /** Returns the time at which `turn` next has work, unless input arrives first. */
   nextDueMs(nowMs: number): number {
-    const tick = this.lastTickMs + this.o.tickMs
-    return this.isLeader ? Math.min(tick, this.o.source.nextDueMs(nowMs)) : tick
+    const tick = this.lastTickMs + this.options.tickMs
+    return this.isLeader ? Math.min(tick, this.options.source.nextDueMs(nowMs)) : tick
   }
 
   /**
@@ -189,11 +189,11 @@ export class Replica {
   runOnce(nowMs: number): typeof IDLE | typeof DONE | typeof WRITING {
     if (this.writeInProgress) throw new Error('a log write is in progress: call `finish` first')
     this.tick(nowMs)
-    if (this.isLeader && this.o.source.nextDueMs(nowMs) <= nowMs) this.proposeFromSource(nowMs)
-    const ready = this.o.core.ready(this.handle)
+    if (this.isLeader && this.options.source.nextDueMs(nowMs) <= nowMs) this.proposeFromSource(nowMs)
+    const ready = this.options.core.ready(this.handle)
     if (ready === null) return IDLE
-    this.cycles++
-    for (const m of ready.messages) if (m.early) this.o.transport.send(this.o.group, m.to, m.data)
+    this.busyIterations++
+    for (const m of ready.messages) if (m.early) this.options.transport.send(this.options.group, m.to, m.data)
     if (ready.hardState !== null) this.hardState = ready.hardState
     this.proposals.assignIndexes(ready.entries)
     const writes = this.write(ready)
@@ -215,7 +215,7 @@ export class Replica {
   }
 
   tick(nowMs: number): void {
-    const { tickMs, core } = this.o
+    const { tickMs, core } = this.options
     let ticks = Math.max(0, Math.floor((nowMs - this.lastTickMs) / tickMs))
     this.lastTickMs += ticks * tickMs
     // Drop excess ticks after the thread was blocked, so that the pause does not trigger an election.
@@ -223,22 +223,22 @@ export class Replica {
   }
 
   private proposeFromSource(nowMs: number): void {
-    const data = this.o.source.next(nowMs)
+    const data = this.options.source.next(nowMs)
     if (data === null) return
-    const { ok } = this.o.core.propose(this.handle, data)
+    const { ok } = this.options.core.propose(this.handle, data)
     if (ok) this.proposals.recordAccepted(this.status.term, false, null)
     else this.droppedProposals++
-    this.o.source.proposed(ok)
+    this.options.source.onProposed(ok)
   }
 
   private write(ready: Ready): boolean {
     if (!ready.mustSync && ready.entries.length === 0) return false
     const { entries, hardState } = ready
-    const old = this.o.log.hardState
+    const old = this.options.log.hardState
     const voted = hardState !== null && (hardState.term !== old?.term || hardState.vote !== old.vote)
     const snapshot = ready.snapshot === null ? null : this.receivedAt(ready.snapshot.index)
-    const sync = !this.o.allowUnsyncedWrites || voted || snapshot !== null
-    this.writing = this.o.log.append({ hardState: this.hardState, entries, snapshot, sync })
+    const sync = !this.options.allowUnsyncedWrites || voted || snapshot !== null
+    this.writing = this.options.log.append({ hardState: this.hardState, entries, snapshot, sync })
     if (snapshot !== null) this.writing = this.writing.then(() => this.resume())
     this.writeInProgress = true
     this.writes++
@@ -260,13 +260,13 @@ export class Replica {
   async resume(): Promise<void> {
     const record = this.installing
     if (record === null) return
-    await restoreSnapshot(this.o.log, this.o.machine)
+    await restoreSnapshot(this.options.log, this.options.machine)
     this.applied = record.index
     this.appliedTerm = record.term
     this.confState = record.confState
     this.proposals.skip(record.index)
-    this.o.source.configured?.(record.confState, null)
-    this.o.machine.applied(record.index)
+    this.options.source.onConfigurationChange?.(record.confState, null)
+    this.options.machine.applied(record.index)
   }
 
   private apply(committed: readonly Entry[]): void {
@@ -277,24 +277,24 @@ export class Replica {
     const entries = allNormal ? committed : committed.map((e) => ({ ...e, data: Uint8Array.from(e.data) }))
     for (const e of entries) {
       if (e.type !== ENTRY_NORMAL) {
-        this.confState = this.o.core.applyConfChange(this.handle, e)
-        this.o.source.configured?.(this.confState, e)
-      } else if (e.data.byteLength > 0) this.o.machine.apply(e.index, e.term, e.data)
+        this.confState = this.options.core.applyConfChange(this.handle, e)
+        this.options.source.onConfigurationChange?.(this.confState, e)
+      } else if (e.data.byteLength > 0) this.options.machine.apply(e.index, e.term, e.data)
       this.applied = e.index
       this.appliedTerm = e.term
       this.proposals.resolveApplied(e.index, e.term)
     }
     this.appliedEntries += entries.length
-    this.o.machine.applied(this.applied)
+    this.options.machine.applied(this.applied)
   }
 
   private sendAfterWrite(): void {
-    for (const m of this.afterWrite) this.o.transport.send(this.o.group, m.to, m.data)
+    for (const m of this.afterWrite) this.options.transport.send(this.options.group, m.to, m.data)
     this.afterWrite.length = 0
   }
 
   private advance(nowMs: number): void {
-    this.o.core.advance(this.handle)
+    this.options.core.advance(this.handle)
     this.refreshStatus(nowMs)
     const { snapshots, applied, confState } = this
     // If a follower needs compacted entries and the snapshot is too old for it, take a new one.
@@ -304,13 +304,13 @@ export class Replica {
 
   /** What the core says of itself now: after each step and each Ready. */
   refreshStatus(nowMs: number): void {
-    const status = this.o.core.status(this.handle)
+    const status = this.options.core.status(this.handle)
     const leads = status.role === 'leader' && this.appliedTerm === status.term
     const changed = leads !== this.isLeader || (leads && status.term !== this.status.term)
     this.status = status
     if (!changed) return
-    if (this.isLeader) this.o.source.lost()
+    if (this.isLeader) this.options.source.onLostLeadership()
     this.isLeader = leads
-    if (leads) this.o.source.leading(nowMs)
+    if (leads) this.options.source.onBecameLeader(nowMs)
   }
 }

@@ -26,7 +26,7 @@ export type SnapshotsOptions = {
 }
 
 export class Snapshots {
-  private readonly o: SnapshotsOptions
+  private readonly options: SnapshotsOptions
   private notBeforeMs = Number.NEGATIVE_INFINITY
   private readonly pins = new Set<{ readonly index: number }>()
   /** The snapshot in progress, or null. Resolves on success and on failure. */
@@ -35,13 +35,13 @@ export class Snapshots {
   lastError: Error | null = null
 
   constructor(options: SnapshotsOptions) {
-    this.o = options
+    this.options = options
   }
 
   /** Starts a snapshot if the log is too large. Called after entries are applied. */
   takeIfDue(nowMs: number, applied: number, confState: ConfState): void {
-    const { log } = this.o
-    if (this.running !== null || log.bytes < this.o.logBytes || nowMs < this.notBeforeMs) return
+    const { log } = this.options
+    if (this.running !== null || log.bytes < this.options.logBytes || nowMs < this.notBeforeMs) return
     if (this.pins.size > 0 && !this.exceedsLogLimit) return
     // The state machine still needs old entries, so compaction would gain nothing.
     if (this.oldestNeededIndex <= applied) return
@@ -63,11 +63,11 @@ export class Snapshots {
   }
 
   private get oldestNeededIndex(): number {
-    return this.o.machine.oldestNeededIndex ?? Number.POSITIVE_INFINITY
+    return this.options.machine.oldestNeededIndex ?? Number.POSITIVE_INFINITY
   }
 
   private get exceedsLogLimit(): boolean {
-    return this.o.log.bytes >= PINNED_LOGS * this.o.logBytes
+    return this.options.log.bytes >= PINNED_LOGS * this.options.logBytes
   }
 
   /**
@@ -76,7 +76,7 @@ export class Snapshots {
    */
   take(applied: number, confState: ConfState): Promise<void> {
     if (this.running !== null) return this.running
-    if (applied <= (this.o.log.snapshot?.index ?? 0)) return Promise.resolve()
+    if (applied <= (this.options.log.snapshot?.index ?? 0)) return Promise.resolve()
     const run = this.run(applied, confState)
     this.running = run.then(
       () => {
@@ -93,7 +93,7 @@ export class Snapshots {
   }
 
   private async run(index: number, confState: ConfState): Promise<void> {
-    const { log, machine, core, handle } = this.o
+    const { log, machine, core, handle } = this.options
     const term = log.term(index)
     if (term === null) throw new Error(`the term of applied entry ${index} is not in the log`)
     const state = machine.snapshot()
@@ -119,10 +119,10 @@ export class Snapshots {
   }
 
   private keepFrom(index: number): number {
-    const { log } = this.o
+    const { log } = this.options
     const entries = Math.max(1, log.lastIndex - log.firstIndex + 1)
     const average = Math.max(1, log.bytes / entries)
-    return index - Math.min(KEEP_ENTRIES, Math.floor((this.o.logBytes * KEEP_FRACTION) / average))
+    return index - Math.min(KEEP_ENTRIES, Math.floor((this.options.logBytes * KEEP_FRACTION) / average))
   }
 }
 

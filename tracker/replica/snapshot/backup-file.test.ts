@@ -24,7 +24,7 @@ import { decodeIdentity, nextBootstrapStep } from '../membership/bootstrap/decid
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
 import {
   BackupDamaged,
-  checkExport,
+  verifyBackupFile,
   encodeBackup,
   readFilePieces,
   restoreBackup,
@@ -118,7 +118,7 @@ const restoring = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise
 test('a restored backup starts a new cluster with the same peers, a new ID and new keys', async () => {
   const { log, store } = await exporting()
   const file = await all(pieces(log))
-  assert.deepEqual(await checkExport(cut(file)), {
+  assert.deepEqual(await verifyBackupFile(cut(file)), {
     clusterId: FROM,
     index: 3,
     term: 1,
@@ -129,22 +129,22 @@ test('a restored backup starts a new cluster with the same peers, a new ID and n
   const identity = decodeIdentity(taken.identity!, 2)
   assert.deepEqual([identity.phase, identity.memberId, identity.clusterId], [undefined, 77, TO])
   assert.deepEqual(taken.snapshot!.confState.voters, [77])
-  const fresh = newMachine()
-  await restoreSnapshot(taken, fresh.machine)
-  assert.equal(clusterIdOf(fresh.store), TO)
-  assert.deepEqual([...fresh.store.control.subarray(C_ID_KEYS, C_ID_KEYS + 5)], [...NEW_KEY, 0, 0, 0])
-  assert.deepEqual(fresh.swarm.lastBatch(MEMBER), { incarnation: 0, number: 0 })
+  const isNew = newMachine()
+  await restoreSnapshot(taken, isNew.machine)
+  assert.equal(clusterIdOf(isNew.store), TO)
+  assert.deepEqual([...isNew.store.control.subarray(C_ID_KEYS, C_ID_KEYS + 5)], [...NEW_KEY, 0, 0, 0])
+  assert.deepEqual(isNew.swarm.lastBatch(MEMBER), { incarnation: 0, number: 0 })
   assert.deepEqual(
-    fresh.machine.directory.members.map((m) => [m.id, m.name, m.address]),
+    isNew.machine.directory.members.map((m) => [m.id, m.name, m.address]),
     [[77, 'r0', 'r0.example:5560']],
   )
-  assert.equal(fresh.store.control[C_COUNTERS], 300)
-  assert.equal(fresh.store.clusterVersion, 2)
-  assert.deepEqual([...fresh.store.control.subarray(C_HASH_KEY, C_HASH_KEY + 4)], NEW_HASH_KEY)
-  assert.equal(fresh.store.peerCount, store.peerCount)
-  assert.equal(fresh.store.torrentCount, store.torrentCount)
+  assert.equal(isNew.store.control[C_COUNTERS], 300)
+  assert.equal(isNew.store.clusterVersion, 2)
+  assert.deepEqual([...isNew.store.control.subarray(C_HASH_KEY, C_HASH_KEY + 4)], NEW_HASH_KEY)
+  assert.equal(isNew.store.peerCount, store.peerCount)
+  assert.equal(isNew.store.torrentCount, store.torrentCount)
   for (let k = 0; k < store.torrentCount * RECORD; k += RECORD)
-    assert.ok(fresh.store.torrent(store.torrents, k) >= 0, 'each torrent is found under the new hash key')
+    assert.ok(isNew.store.torrent(store.torrents, k) >= 0, 'each torrent is found under the new hash key')
 })
 
 test('a backup contains no keys, member names or member addresses', async () => {
@@ -173,7 +173,7 @@ test('bit flips, truncation and trailing bytes are detected before anything is w
 test('a newer file version is reported as such', async () => {
   const file = await all(pieces((await exporting()).log))
   file.writeUInt32LE(2, 8)
-  await assert.rejects(checkExport(cut(file)), /version 2, but this release reads version 1/)
+  await assert.rejects(verifyBackupFile(cut(file)), /version 2, but this release reads version 1/)
 })
 
 test('restoring into an initialized data directory is rejected', async () => {
@@ -224,7 +224,7 @@ test('a backup file is written atomically', async () => {
     const path = join(dir, 'table.skep')
     const bytes = await writeBackup(path, pieces(log))
     assert.equal((await readFile(path)).length, bytes)
-    assert.equal((await checkExport(readFilePieces(path))).index, 3)
+    assert.equal((await verifyBackupFile(readFilePieces(path))).index, 3)
     const broken = async function* (): AsyncGenerator<Uint8Array> {
       yield Buffer.from('half')
       throw new Error('the disk is full')

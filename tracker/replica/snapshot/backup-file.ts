@@ -122,7 +122,7 @@ export const writeBackup = async (path: string, pieces: AsyncIterable<Uint8Array
 }
 
 /** Verifies a whole backup file and returns its header. Throws ExportDamaged if it is corrupt. */
-export const checkExport = async (pieces: AsyncIterable<Uint8Array>): Promise<BackupHeader> => {
+export const verifyBackupFile = async (pieces: AsyncIterable<Uint8Array>): Promise<BackupHeader> => {
   let header: BackupHeader | null = null
   for await (const item of itemsOf(pieces)) if (!(item instanceof Uint8Array)) header = item
   if (header === null) throw new BackupDamaged('the file is empty')
@@ -227,7 +227,7 @@ export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
       'this data directory already belongs to a cluster: restore the backup into an empty directory (--data-dir), ' +
         'then let the other replicas join with empty directories',
     )
-  const header = await checkExport(o.pieces())
+  const header = await verifyBackupFile(o.pieces())
   const identity: Identity = {
     version: o.clusterVersion,
     clusterId,

@@ -75,7 +75,7 @@ type IncomingSnapshot = {
 }
 
 export class TransferReceiver {
-  private readonly o: TransferReceiverOptions
+  private readonly options: TransferReceiverOptions
   private partial: IncomingSnapshot | null = null
   private pool = new BufferPool()
   /** Serializes all disk access, so that an old stream's last write cannot overlap a new stream's first. */
@@ -86,7 +86,7 @@ export class TransferReceiver {
   lastError = ''
 
   constructor(options: TransferReceiverOptions) {
-    this.o = options
+    this.options = options
   }
 
   /** Accepts or rejects an incoming stream, for `Receiver.stream`. */
@@ -94,16 +94,16 @@ export class TransferReceiver {
     const head = decodeHead(begin.head)
     if (typeof head === 'string') return { code: 'malformed', message: head }
     const { record, message, term } = head
-    if (term < this.o.term())
+    if (term < this.options.term())
       return { code: 'superseded', message: `the snapshot comes from the leader of the outdated term ${term}` }
-    if (record.index <= this.o.commit()) return this.emptySink(message)
+    if (record.index <= this.options.commit()) return this.emptySink(message)
     const old = this.partial
     if (old !== null && !sameSnapshot(old.record, record)) {
       if (old.term > term)
         return { code: 'superseded', message: `the leader of the newer term ${old.term} is sending another snapshot` }
       this.drop(old)
     }
-    const nowMs = this.o.now()
+    const nowMs = this.options.now()
     const existing = this.partial
     const p: IncomingSnapshot = existing ?? {
       record,
@@ -137,8 +137,8 @@ export class TransferReceiver {
     }
     return {
       first: p.next,
-      write: (part) => this.serially(p, assertOwner, () => this.write(p, part)),
-      end: () => this.serially(p, assertOwner, () => this.end(p, message)),
+      write: (part) => this.runSerially(p, assertOwner, () => this.write(p, part)),
+      end: () => this.runSerially(p, assertOwner, () => this.end(p, message)),
       broken: (reason) => {
         if (p.owner !== owner) return
         p.owner = null
@@ -152,7 +152,7 @@ export class TransferReceiver {
     return {
       first: NO_PARTS_NEEDED,
       write: () => Promise.reject(new Error('received snapshot data although none was requested')),
-      end: async () => this.o.install(message, null),
+      end: async () => this.options.install(message, null),
       broken: () => {},
     }
   }
@@ -193,10 +193,10 @@ export class TransferReceiver {
     ]
   }
 
-  private serially(p: IncomingSnapshot, assertOwner: () => void, work: () => Promise<void>): Promise<void> {
+  private runSerially(p: IncomingSnapshot, assertOwner: () => void, work: () => Promise<void>): Promise<void> {
     const done = this.tail.then(async () => {
       assertOwner()
-      p.lastActivityMs = this.o.now()
+      p.lastActivityMs = this.options.now()
       await work()
     })
     this.tail = done.catch((error: unknown) => {
@@ -231,7 +231,7 @@ export class TransferReceiver {
   private async put(p: IncomingSnapshot, chunks: readonly Uint8Array[]): Promise<void> {
     if (p.failed !== null) return
     try {
-      p.writer ??= await this.o.log.createSnapshot(p.record, false)
+      p.writer ??= await this.options.log.createSnapshot(p.record, false)
       await p.writer.write(...chunks)
     } catch (error) {
       p.failed = error instanceof Error ? error : new Error(String(error))
@@ -258,9 +258,9 @@ export class TransferReceiver {
       this.drop(p)
       throw new Error('the received snapshot does not match its record')
     }
-    if (record.index <= this.o.commit()) {
+    if (record.index <= this.options.commit()) {
       this.drop(p)
-      return this.o.install(message, null)
+      return this.options.install(message, null)
     }
     const { writer } = p
     this.partial = null
@@ -273,7 +273,7 @@ export class TransferReceiver {
     if (!sameSnapshot(written, record)) throw new Error('the received snapshot does not match its record')
     this.received++
     this.lastError = ''
-    this.o.install(message, written)
+    this.options.install(message, written)
   }
 
   private drop(p: IncomingSnapshot): void {

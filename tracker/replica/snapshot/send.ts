@@ -43,7 +43,7 @@ export type TransferSenderOptions = {
 type Pinned = { readonly release: () => void; untilMs: number }
 
 export class TransferSender {
-  private readonly o: TransferSenderOptions
+  private readonly options: TransferSenderOptions
   private readonly schedule = new SendSchedule()
   private readonly pins = new Map<number, Pinned>()
   /** Counts of malformed MsgSnaps, completed transfers and failed attempts. */
@@ -53,7 +53,7 @@ export class TransferSender {
   sentBytes = 0
 
   constructor(options: TransferSenderOptions) {
-    this.o = options
+    this.options = options
   }
 
   /**
@@ -68,7 +68,7 @@ export class TransferSender {
     }
     this.schedule.schedule(to, named.record, copy)
     this.unpin(to)
-    this.pins.set(to, { release: this.o.pin(named.record.index), untilMs: Number.POSITIVE_INFINITY })
+    this.pins.set(to, { release: this.options.pin(named.record.index), untilMs: Number.POSITIVE_INFINITY })
   }
 
   /**
@@ -101,9 +101,9 @@ export class TransferSender {
   }
 
   private async attempt(s: OutgoingSnapshot): Promise<void> {
-    const { log, transport, group } = this.o
+    const { log, transport, group } = this.options
     if (log.snapshot === null || !sameSnapshot(log.snapshot, s.record)) {
-      if (this.schedule.replaced(s)) this.abandon(s.to)
+      if (this.schedule.dropReplaced(s)) this.abandon(s.to)
       return
     }
     let out: StreamOut | null = null
@@ -116,11 +116,11 @@ export class TransferSender {
       this.sent++
       this.schedule.done(s)
       const pinned = this.pins.get(s.to)
-      if (pinned !== undefined) pinned.untilMs = this.o.now() + PIN_AFTER_MS
-      this.o.report(s.to, true)
+      if (pinned !== undefined) pinned.untilMs = this.options.now() + PIN_AFTER_MS
+      this.options.report(s.to, true)
     } catch (error) {
       out?.abort()
-      this.ended(s, error)
+      this.onAttemptFailed(s, error)
     }
   }
 
@@ -129,15 +129,15 @@ export class TransferSender {
     const first = await out.first
     let number = 0
     if (first !== NO_PARTS_NEEDED)
-      for await (const part of partsOf(this.o.log.readSnapshot(s.record), this.o.partBytes)) {
+      for await (const part of partsOf(this.options.log.readSnapshot(s.record), this.options.partBytes)) {
         if (!this.schedule.isCurrent(s)) return false
-        const fresh = number++ >= first
-        if (fresh) {
+        const isNew = number++ >= first
+        if (isNew) {
           await out.write(part)
           this.sentBytes += part.byteLength
         }
-        this.schedule.recordProgress(s, part.byteLength, fresh)
-        await this.o.yieldToEventLoop()
+        this.schedule.recordProgress(s, part.byteLength, isNew)
+        await this.options.yieldToEventLoop()
       }
     if (!this.schedule.isCurrent(s)) return false
     s.state = 'finishing'
@@ -145,17 +145,17 @@ export class TransferSender {
     return this.schedule.isCurrent(s)
   }
 
-  private ended(s: OutgoingSnapshot, error: unknown): void {
+  private onAttemptFailed(s: OutgoingSnapshot, error: unknown): void {
     const message = error instanceof Error ? error.message : String(error)
     const retryable = error instanceof StreamFailed && !error.rejected
     this.failures++
-    if (error instanceof LogDamaged) this.o.retakeSnapshot(error)
-    if (this.schedule.failed(s, !retryable, message, this.o.now())) this.abandon(s.to)
+    if (error instanceof LogDamaged) this.options.retakeSnapshot(error)
+    if (this.schedule.failed(s, !retryable, message, this.options.now())) this.abandon(s.to)
   }
 
   private abandon(to: number): void {
     this.unpin(to)
-    this.o.report(to, false)
+    this.options.report(to, false)
   }
 
   private unpin(to: number): void {

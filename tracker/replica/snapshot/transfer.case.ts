@@ -138,7 +138,7 @@ const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): Strea
   }
   const nextFault = (): PartFault => w.faults.shift() ?? 'ok'
   const sink = w.receiver.stream({ group: 0, from: 1, head: Uint8Array.from(head), totalBytes })
-  const carry = async (part: Uint8Array): Promise<void> => {
+  const deliver = async (part: Uint8Array): Promise<void> => {
     if ('message' in sink) return
     if (w.gate !== null) await w.gate()
     w.parts++
@@ -147,12 +147,12 @@ const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): Strea
       throw refused(error)
     })
   }
-  const begun = async (): Promise<number> => {
+  const started = async (): Promise<number> => {
     if ('message' in sink) throw new StreamFailed(sink.message, true)
     if (nextFault() !== 'ok') throw breaks()
     return sink.first
   }
-  const first = begun()
+  const first = started()
   first.catch(() => {})
   return {
     first,
@@ -166,10 +166,10 @@ const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): Strea
         buffered = copy
         return
       }
-      await carry(copy)
-      if (what === 'repeat') await carry(copy)
+      await deliver(copy)
+      if (what === 'repeat') await deliver(copy)
       if (what === 'delay') throw breaks()
-      if (buffered !== null) await carry(buffered)
+      if (buffered !== null) await deliver(buffered)
       buffered = null
     },
     async end() {

@@ -157,11 +157,11 @@ export type TransferStatus = {
 export const transferProgress = (
   bytes: number,
   totalBytes: number,
-  fresh: number,
+  isNew: number,
   sinceMs: number,
   nowMs: number,
 ): Pick<TransferStatus, 'percent' | 'bytesPerSecond' | 'secondsLeft'> => {
-  const bytesPerSecond = nowMs > sinceMs && fresh > 0 ? (fresh * 1000) / (nowMs - sinceMs) : 0
+  const bytesPerSecond = nowMs > sinceMs && isNew > 0 ? (isNew * 1000) / (nowMs - sinceMs) : 0
   const left = Math.max(0, totalBytes - bytes)
   return {
     percent: totalBytes === 0 ? 100 : Math.min(100, (bytes * 100) / totalBytes),
@@ -245,9 +245,9 @@ export class SendSchedule {
   }
 
   /** Records progress. `fresh` is false for a part that the receiver has from an earlier attempt. */
-  recordProgress(s: OutgoingSnapshot, bytes: number, fresh: boolean): void {
+  recordProgress(s: OutgoingSnapshot, bytes: number, isNew: boolean): void {
     s.bytes += bytes
-    if (fresh) s.attemptBytes += bytes
+    if (isNew) s.attemptBytes += bytes
   }
 
   /** Records that the receiver has stored the whole snapshot. The caller reports success. */
@@ -281,7 +281,7 @@ export class SendSchedule {
    * which Raft offers the new one. There is no backoff, because a fast-growing log could replace every
    * snapshot during the wait.
    */
-  replaced(s: OutgoingSnapshot): boolean {
+  dropReplaced(s: OutgoingSnapshot): boolean {
     return this.isCurrent(s) && this.active.delete(s.to)
   }
 

@@ -10,7 +10,7 @@ import { Store } from '../../swarm/table/store.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { MembershipReply } from '../membership/controller.ts'
-import { checkExport } from '../snapshot/backup-file.ts'
+import { verifyBackupFile } from '../snapshot/backup-file.ts'
 import { seeders } from './front-end.case.ts'
 import { applied, type TestReplica, withGroup } from './group.case.ts'
 
@@ -68,14 +68,14 @@ test('a partitioned leader loses its lease, the others continue, and its pending
         if (m.name !== old.name) assert.ok(await old.handle.fault(m.id, fault))
     }
     await injectFault(cut)
-    const waits = old.front.join(8, 0, 5)
+    const hasWaiting = old.front.join(8, 0, 5)
     // These commit through the next leader, possibly before the old leader notices.
     await Promise.all(others.map((one, i) => applied(one, 9, i * 20, 20)))
     const terms = await Promise.all(others.map(async (one) => (await one.handle.status()).term))
     assert.ok(terms[0]! > statuses[0]!.term)
     assert.equal(old.front.control.canServeReads(monotonicMs()), false)
     await injectFault(null)
-    for (const [, , outcome] of await waits) assert.equal(outcome, APPLIED)
+    for (const [, , outcome] of await hasWaiting) assert.equal(outcome, APPLIED)
     for (const one of all) assert.equal(seeders(one.handle, 9), 40)
     await Promise.all(all.map((one) => one.handle.stop({ purge: false })))
   }))
@@ -120,7 +120,7 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
         yield piece
       }
     }
-    const header = await checkExport(counted())
+    const header = await verifyBackupFile(counted())
     assert.equal(header.clusterId, (await next.handle.status()).clusterId)
     assert.ok(totalBytes > 0 && bytes > totalBytes * 0.9)
 

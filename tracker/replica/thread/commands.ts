@@ -5,7 +5,7 @@ import { PUBLICATIONS_MIN_VERSION } from '../../swarm/table/publications.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { BackupStreams } from './backup.ts'
 import { recordAuditEvent } from './changes/audit.ts'
-import type { LocalFault, ReplicaCommand, ReplicaResponses, TimelineEvent } from './common/messages.ts'
+import type { LocalFault, ReplicaCommand, ReplicaResponses, DisplayEvent } from './common/messages.ts'
 import { DEFAULT_COMMIT_TIMEOUT_MS, type ReplicaComponents } from './components.ts'
 import { drain } from './drain.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
@@ -85,7 +85,7 @@ function injectLocalFault({ options, control, diskDelay }: ReplicaComponents, fa
 }
 
 /** Returns the events after `since`, with monotonic times converted to wall-clock times for display. */
-function events({ member, roster }: ReplicaComponents, since: number): readonly TimelineEvent[] {
+function events({ member, roster }: ReplicaComponents, since: number): readonly DisplayEvent[] {
   const offsetMs = Date.now() - monotonicMs()
   return member.events.after(since).map(({ atMs, ...e }) => ({
     ...e,

@@ -103,10 +103,10 @@ export async function createComponents(
   const swarm = new SwarmMachine(
     store,
     {
-      onPart: (...applied) => feed.part(...applied),
+      onPart: (...applied) => feed.onPartApplied(...applied),
       onBatch: (from, incarnation, number, taken) => {
-        if (taken) feed.batch(from, incarnation)
-        member.forward.applied(from, incarnation, number)
+        if (taken) feed.onBatchApplied(from, incarnation)
+        member.forwarder.applied(from, incarnation, number)
       },
       onAuditEvent: (note) => applyAuditEvent(member, note),
     },
@@ -288,7 +288,7 @@ function connect(parts: ReplicaComponents, network: Network): void {
   const { identity, incarnations, member, members, reports, transfers, controller, loop, store } = parts
   const { replica } = member
   const { lastIndex } = parts.log
-  network.serve(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
+  network.attach(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
     frame: (frame) => {
       if (parts.relay.receive(frame)) return
       const report = reports.receive(frame)
@@ -340,7 +340,7 @@ function applyReportedIncarnations(
 
 function configured(parts: ReplicaComponents, confState: ConfState, entry: Entry | null): void {
   const { network, identity, members, roster, transfers, loop } = parts
-  members.configured(confState, entry)
+  members.onConfigurationChange(confState, entry)
   roster.refresh()
   transfers?.retainOnly(new Set(idsOf(confState)))
   network?.setDirectory(members.directory, identity.memberId)

@@ -17,7 +17,7 @@ const KEY = 'a network key that is long enough for tests'
 export class Group {
   readonly dir: string
   readonly ports: readonly number[]
-  readonly notes: string[] = []
+  readonly statusMessages: string[] = []
   private readonly handles: ReplicaHandle[] = []
   private constructor(dir: string, ports: readonly number[]) {
     this.dir = dir
@@ -54,7 +54,7 @@ export class Group {
       controlAddress: `127.0.0.1:${i}`,
       // Long enough that changes do not time out on a busy machine.
       requestTimeoutMs: 60_000,
-      onStatus: (reason) => this.notes.push(`r${i}: ${reason}`),
+      onStatus: (reason) => this.statusMessages.push(`r${i}: ${reason}`),
       cluster: {
         address: address(i),
         host: '127.0.0.1',

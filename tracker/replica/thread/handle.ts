@@ -20,7 +20,7 @@ import type {
   ReplicaResponses,
   ReplicaStatus,
   ReplicaThreadEvent,
-  TimelineEvent,
+  DisplayEvent,
 } from './common/messages.ts'
 
 /**
@@ -62,7 +62,7 @@ export interface ReplicaHandle {
    */
   members(request: MembershipRequest): Promise<MembershipReply>
   /** Returns the events after number `since`, oldest first. The last 1,000 are kept. */
-  events(since: number): Promise<readonly TimelineEvent[]>
+  events(since: number): Promise<readonly DisplayEvent[]>
   /** Adds an audit event. With `everywhere`, it is replicated to the event logs of all members. */
   note(detail: string, replicate: boolean): void
   /**

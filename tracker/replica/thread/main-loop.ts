@@ -52,7 +52,7 @@ class MainLoop {
   private removalReason = ''
   /** The reason why another member rejects this incarnation, or ''. */
   private rejectionReason = ''
-  private served = false
+  private hasServed = false
   /** The cluster version stored in the data directory's identity record. */
   private storedClusterVersion: number
   private releasedBytes = MIN_RELEASE_BYTES - 1
@@ -152,11 +152,11 @@ class MainLoop {
     void this.parts.network?.searchForMembers(nowMs)
     this.parts.relay.checkForChanges()
     // Report a newly accepted incarnation immediately, so that every member can detect a stale copy.
-    reports.send(nowMs, incarnations.unsaved === 'now')
+    reports.send(nowMs, incarnations.saveUrgency === 'now')
     void incarnations.save(log)
     if (!member.replica.isLeader) return
     // If reelected while draining, transfer leadership again.
-    if (reports.draining && !member.transferring) void transferLeadershipForDrain(this.parts)
+    if (reports.draining && !member.isTransferring) void transferLeadershipForDrain(this.parts)
     if (controller.nextDueMs <= nowMs) void controller.runOnce(nowMs).catch(() => {})
   }
 
@@ -178,8 +178,8 @@ class MainLoop {
       return
     }
     if (control.state !== STOPPING && control.state !== SERVING) control.setState(SERVING)
-    if (!this.served) emit({ kind: 'serving' })
-    this.served = true
+    if (!this.hasServed) emit({ kind: 'serving' })
+    this.hasServed = true
   }
 
   /**

@@ -15,7 +15,7 @@ type TestReplica = {
   readonly address: string
   readonly handle: ReplicaHandle
   readonly front: FrontEnd
-  readonly notes: string[]
+  readonly statusMessages: string[]
 }
 
 const KEY = 'a network key that is long enough for tests'
@@ -23,12 +23,12 @@ const KEY = 'a network key that is long enough for tests'
 const start = async (dir: string, name: string, named: ReadonlyMap<string, number>): Promise<TestReplica> => {
   const control = controlBuffer()
   const front = new FrontEnd(control)
-  const notes: string[] = []
+  const statusMessages: string[] = []
   const address = `127.0.0.1:${named.get(name)}`
   const handle = await openReplica({
     ...{ dataDir: join(dir, name), name, fsync: 'always', memoryBytes: MEMORY },
     ...{ peerDetails: false, bootstrapSettings: DEFAULT_SETTINGS, control, producers: [front.buffers] },
-    ...{ lingerMs: 1, snapshotLogBytes: 64 * 1024 * 1024, onStatus: (note) => notes.push(note) },
+    ...{ lingerMs: 1, snapshotLogBytes: 64 * 1024 * 1024, onStatus: (note) => statusMessages.push(note) },
     cluster: {
       ...{ address, host: '127.0.0.1', replicaPort: named.get(name)! },
       initialMembers: [...named].map(([n, port]) => ({ name: n, address: `127.0.0.1:${port}` })),
@@ -39,7 +39,7 @@ const start = async (dir: string, name: string, named: ReadonlyMap<string, numbe
   void handle.failed.then((error) => {
     front.dead = error
   })
-  return { name, address, handle, front, notes }
+  return { name, address, handle, front, statusMessages }
 }
 
 /** Runs `run` with three replicas. It may replace the entries of `all`. */
@@ -103,17 +103,17 @@ for (const [what, select] of [
       }
       await waitUntilHealthy(all)
       for (const name of names) {
-        const { address, notes } = all.get(name)!
+        const { address, statusMessages } = all.get(name)!
         const pattern = new RegExp(`${name} moved to ${address}|new address ${address} for ${name}`)
         assert.ok(
-          notes.some((n) => pattern.test(n)),
-          notes.join(),
+          statusMessages.some((n) => pattern.test(n)),
+          statusMessages.join(),
         )
         for (const one of all.values())
           if (!names.includes(one.name))
             assert.ok(
-              one.notes.some((n) => pattern.test(n)),
-              one.notes.join(),
+              one.statusMessages.some((n) => pattern.test(n)),
+              one.statusMessages.join(),
             )
       }
       // The new address is in the log, so another restart reports no move.
@@ -125,7 +125,7 @@ for (const [what, select] of [
       )
       await waitUntilHealthy(all)
       assert.deepEqual(
-        all.get(back)!.notes.filter((n) => / is at /.test(n)),
+        all.get(back)!.statusMessages.filter((n) => / is at /.test(n)),
         [],
       )
     }))

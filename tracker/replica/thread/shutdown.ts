@@ -36,9 +36,9 @@ export class ReplicaShutdown {
 
   begin({ number, purge }: Extract<ReplicaCommand, { kind: 'stop' }>): void {
     const { member, network } = this.parts
-    const leaves = purge && member.others.length > 0 && network !== null
+    const leavesCluster = purge && member.others.length > 0 && network !== null
     const stop = { number, purge, deadlineMs: monotonicMs() + STOP_WAIT_MS, moved: false, leaveError: '' }
-    if (leaves) {
+    if (leavesCluster) {
       stop.deadlineMs = monotonicMs() + LEAVE_WAIT_MS
       stop.leaveError = 'timed out leaving the cluster'
       void this.leave(stop)
@@ -81,7 +81,7 @@ export class ReplicaShutdown {
       stop.moved = true
       void member.transfer(0, nowMs)
     }
-    if (member.transferring) return false
+    if (member.isTransferring) return false
     return feed.idle || member.removed
   }
 

@@ -28,14 +28,14 @@ export class Sleeper {
   ): Promise<void> {
     // Check this before calling `due`: the deadline then covers what is waiting now, and later changes end
     // the sleep. In the opposite order, a change that arrives in between would wait for the next heartbeat.
-    const waits = feed.hasWaitingChanges()
+    const hasWaiting = feed.hasWaitingChanges()
     const nowMs = monotonicMs()
     const ms = Math.min(due(nowMs) - nowMs, MAX_SLEEP_MS)
     if (ms <= 0) return
     const woken = new Promise<void>((resolve) => {
       this.wakeUp = resolve
     })
-    if (waits || isWaitingForRound(nowMs)) {
+    if (hasWaiting || isWaitingForRound(nowMs)) {
       const timer = setTimeout(() => this.wakeUp?.(), Math.max(1, ms))
       await woken
       clearTimeout(timer)

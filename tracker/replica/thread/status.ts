@@ -21,7 +21,7 @@ export type LoopState = {
 export const statusOf = (parts: ReplicaComponents, loopState: LoopState): ReplicaStatus => {
   const { options, log, identity, core, member, feed, control, controller, reports } = parts
   const { diskError, removalReason, loopStats } = loopState
-  const { replica, leading, forward } = member
+  const { replica, batcher, forwarder } = member
   const nowMs = monotonicMs()
   return {
     id: identity.memberId,
@@ -60,7 +60,7 @@ export const statusOf = (parts: ReplicaComponents, loopState: LoopState): Replic
     leaseMs: Math.max(0, member.leaseUntilMs - nowMs),
     rejectingChanges: member.rejectingChanges,
     uncleanShutdown: log.uncleanShutdown,
-    cycles: replica.cycles,
+    busyIterations: replica.busyIterations,
     syncs: replica.writes,
     syncMs: loopStats.syncMs,
     ...{ committedBatches: feed.committedBatches, commitLatencySumMs: feed.commitLatencySumMs },
@@ -69,13 +69,13 @@ export const statusOf = (parts: ReplicaComponents, loopState: LoopState): Replic
     unknown: feed.unknown,
     appliedEntries: replica.appliedEntries,
     droppedProposals: replica.droppedProposals,
-    forwardedBatches: forward.forwarded,
-    resentBatches: forward.resent,
-    rejectedBatches: forward.rejected,
-    proposedSections: leading.proposedSections,
-    rejectedSections: leading.rejected,
-    earlySections: leading.earlySectionCount,
-    malformedSections: leading.malformedSections,
+    forwardedBatches: forwarder.forwarded,
+    resentBatches: forwarder.resent,
+    rejectedBatches: forwarder.rejected,
+    proposedSections: batcher.proposedSections,
+    rejectedSections: batcher.rejected,
+    earlySections: batcher.earlySectionCount,
+    malformedSections: batcher.malformedSections,
     campaigns: member.campaigns,
     ignoredVoteRequests: member.ignoredVoteRequests,
     badMessages: member.badMessages,

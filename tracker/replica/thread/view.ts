@@ -17,7 +17,7 @@ export function viewOf(parts: ReplicaComponents): ClusterView {
     maxVoters: options.cluster?.maxVoters ?? 1,
     autoPromote: options.cluster?.autoPromote ?? false,
     // Without a lease the directory may be stale, and the move may already be in the log.
-    moved: parts.member.canServeReads(nowMs) ? (parts.network?.moved() ?? []) : [],
+    movedMembers: parts.member.canServeReads(nowMs) ? (parts.network?.moved() ?? []) : [],
     ...desiredNumbersOf(parts.store.clusterVersion, parts.members.directory, reports),
     controlAddressOf: (id) => reports.of(id)?.control ?? '',
   }

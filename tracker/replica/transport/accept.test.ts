@@ -79,10 +79,10 @@ test('removing a key closes its connections, which reconnect with the remaining 
   await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a, b) => {
     // The connections use the old key, which is now replaced and removed everywhere.
     mine = parseKeyFile(`${KEY}\n${OTHER_KEY}`)
-    const before = a!.stateOf(2)!.connects
+    const before = a!.stateOf(2)!.connectCount
     its = parseKeyFile(KEY)
     mine = parseKeyFile(KEY)
-    await a!.until(() => a!.stateOf(2)!.connects >= before + 3)
+    await a!.until(() => a!.stateOf(2)!.connectCount >= before + 3)
     a!.transport.send(0, 2, message(MSG_APP, 1))
     await b!.until(() => b!.receivedFrames.length === 1)
   })
@@ -202,15 +202,15 @@ test('a frame before the hello, a wrong sender or an oversized hello closes the 
       const early = await rawConnection(port)
       early.send(RAFT, 1, 2, message(MSG_APP, 1))
       assert.deepEqual([await early.next(), await early.next()], [`${REJECTED} malformed`, 'closed'])
-      const good = await rawConnection(port)
-      good.send(HELLO, 1, 2, hello())
-      assert.equal(await good.next(), `${WELCOME}`)
-      good.send(RAFT, 1, 2, message(MSG_APP, 2))
+      const usesTrustedCertificate = await rawConnection(port)
+      usesTrustedCertificate.send(HELLO, 1, 2, hello())
+      assert.equal(await usesTrustedCertificate.next(), `${WELCOME}`)
+      usesTrustedCertificate.send(RAFT, 1, 2, message(MSG_APP, 2))
       await b!.until(() => b!.receivedFrames.length === 1)
-      good.send(PING, 1, 2)
-      assert.equal(await good.next(), `${PONG}`)
-      good.send(RAFT, 3, 2, message(MSG_APP, 3))
-      assert.equal(await good.next(), 'closed')
+      usesTrustedCertificate.send(PING, 1, 2)
+      assert.equal(await usesTrustedCertificate.next(), `${PONG}`)
+      usesTrustedCertificate.send(RAFT, 3, 2, message(MSG_APP, 3))
+      assert.equal(await usesTrustedCertificate.next(), 'closed')
       const long = await rawConnection(port)
       long.send(HELLO, 1, 2, new Uint8Array(70_000))
       assert.equal(await long.next(), 'closed')
@@ -298,7 +298,7 @@ test('a server that presents a certificate instead of the key is not trusted', a
       async (a) => {
         a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
         await a!.until(() => a!.stateOf(2)!.lastError !== '')
-        assert.equal(a!.stateOf(2)!.connects, 0)
+        assert.equal(a!.stateOf(2)!.connectCount, 0)
       },
       true,
     )

@@ -66,7 +66,7 @@ export type AcceptOptions = {
 }
 
 type Accepted = {
-  readonly wire: FramedConnection
+  readonly connection: FramedConnection
   readonly auth: ConnectionAuth
   /** Time since which this connection's credentials are no longer trusted, or Infinity. */
   untrustedSinceMs: number
@@ -83,7 +83,7 @@ type Accepted = {
 export class Acceptor {
   /** The replica port's server, and a second one for certificates if they are configured. */
   readonly servers: readonly Server[]
-  private readonly o: AcceptOptions
+  private readonly options: AcceptOptions
   private readonly all = new Set<Accepted>()
   /** The latest admitted connection, by member and channel. */
   private readonly newest = new Map<string, { hello: Hello; accepted: Accepted }>()
@@ -97,7 +97,7 @@ export class Acceptor {
   private readonly authenticatedNetworks = new KnownNetworks(MAX_AUTHENTICATED_NETWORKS)
 
   constructor(options: AcceptOptions) {
-    this.o = options
+    this.options = options
     this.servers = authMethodsOf(options.security).map((authMethod) =>
       createListener({
         authMethod,
@@ -123,7 +123,7 @@ export class Acceptor {
 
   /** Closes all connections accepted from `member`. */
   drop(member: number, reason: string): void {
-    for (const a of [...this.all]) if (a.hello?.from === member) a.wire.close(reason)
+    for (const a of [...this.all]) if (a.hello?.from === member) a.connection.close(reason)
   }
 
   isConnected(member: number, nonce: string): boolean {
@@ -132,21 +132,21 @@ export class Acceptor {
 
   sweep(nowMs: number): void {
     for (const a of [...this.all]) {
-      a.untrustedSinceMs = isCredentialActive(this.o.security, a.auth.credential)
+      a.untrustedSinceMs = isCredentialActive(this.options.security, a.auth.credential)
         ? Number.POSITIVE_INFINITY
         : Math.min(a.untrustedSinceMs, nowMs)
       const forMs = nowMs - a.untrustedSinceMs
-      if (forMs >= 0 && a.auth.names === null) a.wire.close('the network key of the connection was removed')
-      else if (forMs >= CA_REMOVAL_GRACE_MS) a.wire.close('the CA of the peer certificate is no longer trusted')
-      else if (!a.wire.isReadPaused && nowMs - a.wire.lastContactMs > IDLE_TIMEOUT_MS)
-        a.wire.close('idle timeout')
+      if (forMs >= 0 && a.auth.names === null) a.connection.close('the network key of the connection was removed')
+      else if (forMs >= CA_REMOVAL_GRACE_MS) a.connection.close('the CA of the peer certificate is no longer trusted')
+      else if (!a.connection.isReadPaused && nowMs - a.connection.lastContactMs > IDLE_TIMEOUT_MS)
+        a.connection.close('idle timeout')
     }
   }
 
   async close(): Promise<void> {
     this.closing = true
     const closed = this.servers.map((s) => new Promise((resolve) => s.close(resolve)))
-    for (const a of [...this.all]) a.wire.close('this replica is shutting down')
+    for (const a of [...this.all]) a.connection.close('this replica is shutting down')
     await Promise.all(closed)
   }
 
@@ -155,10 +155,10 @@ export class Acceptor {
     if (this.closing) return void socket.destroy()
     const from = socket.remoteAddress ?? 'somebody'
     this.recordAuthenticated(socket.remoteAddress ?? '')
-    const wire = new FramedConnection(socket, MAX_RESPONSE_BYTES, newCounters(), this.o.now, {
+    const connection = new FramedConnection(socket, MAX_RESPONSE_BYTES, newCounters(), this.options.now, {
       frame: (frame) => this.receive(accepted, frame, from),
       read: () => {
-        if (accepted.hello !== null) this.o.received()
+        if (accepted.hello !== null) this.options.received()
       },
       closed: (reason) => {
         clearTimeout(timer)
@@ -167,11 +167,11 @@ export class Acceptor {
       },
     })
     const accepted: Accepted = {
-      ...{ wire, auth, untrustedSinceMs: Number.POSITIVE_INFINITY },
+      ...{ connection, auth, untrustedSinceMs: Number.POSITIVE_INFINITY },
       ...{ hello: null, streams: null, pingedForNonce: '', aliveForNonce: '' },
     }
     const timer = setTimeout(() => {
-      if (accepted.hello === null) wire.close('timed out waiting for the HELLO frame')
+      if (accepted.hello === null) connection.close('timed out waiting for the HELLO frame')
     }, HANDSHAKE_TIMEOUT_MS)
     this.all.add(accepted)
   }
@@ -182,14 +182,14 @@ export class Acceptor {
       this.handleHello(a, frame, from)
       return
     }
-    const { self } = this.o.writer
+    const { self } = this.options.writer
     if (frame.from !== a.hello.from || frame.to !== self.id) {
-      a.wire.close('received a frame with the wrong sender or recipient')
+      a.connection.close('received a frame with the wrong sender or recipient')
       return
     }
     switch (frame.kind) {
       case PING:
-        this.o.writer.writeEcho(a.wire, PONG, a.hello.from, frame.sentUs)
+        this.options.writer.writeEcho(a.connection, PONG, a.hello.from, frame.sentUs)
         return
       case PONG:
         a.aliveForNonce = a.pingedForNonce
@@ -199,26 +199,26 @@ export class Acceptor {
       case STREAM_END:
         return this.handleStreamFrame(a, frame)
       default:
-        this.o.frame(frame)
+        this.options.frame(frame)
         return
     }
   }
 
   private handleStreamFrame(a: Accepted, frame: Frame): Promise<void> | undefined {
-    const { writer, stream } = this.o
-    a.streams ??= new IncomingStreams(writer, () => a.wire, a.hello!.from, stream)
+    const { writer, stream } = this.options
+    a.streams ??= new IncomingStreams(writer, () => a.connection, a.hello!.from, stream)
     try {
       return a.streams.receive(frame)
     } catch (error) {
-      a.wire.close((error as Error).message)
+      a.connection.close((error as Error).message)
       return
     }
   }
 
   private async handleQuery(a: Accepted, frame: Frame): Promise<void> {
-    const response = await this.o.onQuery(Uint8Array.from(frame.body))
-    this.o.writer.writeUnstamped(a.wire, RESPONSE, frame.from, response.subarray(0, MAX_FRAME_BYTES - HEADER_BYTES))
-    a.wire.finish('answered')
+    const response = await this.options.onQuery(Uint8Array.from(frame.body))
+    this.options.writer.writeUnstamped(a.connection, RESPONSE, frame.from, response.subarray(0, MAX_FRAME_BYTES - HEADER_BYTES))
+    a.connection.finish('answered')
   }
 
   private handleHello(a: Accepted, frame: Frame, from: string): void {
@@ -234,25 +234,25 @@ export class Acceptor {
       const message = certificate ? rejection!.message : `${nameOf(hello)}: ${rejection!.message}`
       if (!TRANSIENT_CODES.includes(rejection!.code))
         this.recordRejection({ from, name: hello?.name, message, certificate })
-      this.o.writer.writeUnstamped(a.wire, REJECTED, frame.from, encodeRejection(rejection!))
-      a.wire.finish('refused')
+      this.options.writer.writeUnstamped(a.connection, REJECTED, frame.from, encodeRejection(rejection!))
+      a.connection.finish('refused')
       return
     }
     const key = `${hello.from} ${hello.channel}`
     const last = this.newest.get(key)
-    last?.accepted.wire.close('superseded by a newer connection')
-    for (const rival of this.rivals(hello)) rival.wire.close('superseded by another incarnation of this member')
+    last?.accepted.connection.close('superseded by a newer connection')
+    for (const rival of this.rivals(hello)) rival.connection.close('superseded by another incarnation of this member')
     const isNewIncarnation = !CHANNELS.some((c) => {
       const known = this.newest.get(`${hello.from} ${c}`)?.hello
       return known?.incarnation === hello.incarnation && sameIncarnation(known, hello)
     })
     this.newest.set(key, { hello, accepted: a })
-    this.o.rejections.clearFor(from, hello.name, a.auth.names === null ? 'key' : 'certificate')
+    this.options.rejections.clearFor(from, hello.name, a.auth.names === null ? 'key' : 'certificate')
     a.hello = hello
-    a.wire.counters = this.o.countersOf(hello.from) ?? a.wire.counters
-    a.wire.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
-    if (isNewIncarnation) this.o.started(hello.from, hello.incarnation, a.wire.socket.remoteAddress ?? '')
-    this.o.writer.writeUnstamped(a.wire, WELCOME, hello.from)
+    a.connection.counters = this.options.countersOf(hello.from) ?? a.connection.counters
+    a.connection.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
+    if (isNewIncarnation) this.options.started(hello.from, hello.incarnation, a.connection.socket.remoteAddress ?? '')
+    this.options.writer.writeUnstamped(a.connection, WELCOME, hello.from)
   }
 
   /**
@@ -261,12 +261,12 @@ export class Acceptor {
   private handleCertificateRejected(a: Accepted, frame: Frame, from: string): void {
     const { message = 'no reason given' } = decodeRejection(frame.body) ?? {}
     this.recordRejection({ from, name: a.auth.names?.[0]?.split('.')[0], message, certificate: true })
-    a.wire.close('the peer rejected the certificate of this replica')
+    a.connection.close('the peer rejected the certificate of this replica')
   }
 
   private checkHello(hello: Hello, { names }: ConnectionAuth): Rejection | null {
-    const { self } = this.o.writer
-    const who = this.o.memberNameOf(hello.from) ?? { name: hello.name, host: hostOf(hello.address) }
+    const { self } = this.options.writer
+    const who = this.options.memberNameOf(hello.from) ?? { name: hello.name, host: hostOf(hello.address) }
     if (names !== null && !namesMatchMember(names, who))
       return { code: 'certificate', message: nameMismatchMessage(names, who) }
     if (self.clusterId === '')
@@ -288,15 +288,15 @@ export class Acceptor {
       (hello.incarnation < last.incarnation ||
         (hello.incarnation === last.incarnation && hello.dial <= last.dial))
     if (older) return { code: 'superseded', message: 'a newer connection already exists' }
-    const nowMs = this.o.now()
-    const rivals = this.rivals(hello).filter((r) => nowMs - r.wire.lastContactMs <= this.o.deadAfterMs)
+    const nowMs = this.options.now()
+    const rivals = this.rivals(hello).filter((r) => nowMs - r.connection.lastContactMs <= this.options.deadAfterMs)
     const nonce = hello.life?.nonce ?? ''
     const alive = rivals.some((r) => r.aliveForNonce === nonce)
-    const rejection = this.o.admit(hello, rivals.length === 0 ? null : { alive })
+    const rejection = this.options.admit(hello, rivals.length === 0 ? null : { alive })
     if (rejection?.code === 'held')
       for (const rival of rivals) {
         rival.pingedForNonce = nonce
-        this.o.writer.writeUnstamped(rival.wire, PING, hello.from)
+        this.options.writer.writeUnstamped(rival.connection, PING, hello.from)
       }
     return rejection
   }
@@ -308,8 +308,8 @@ export class Acceptor {
   }
 
   private recordRejection(dial: Parameters<RejectionLog['add']>[0]): void {
-    this.o.rejections.add(dial, this.o.now())
-    this.o.onIncomingRejected(dial.from, dial.message)
+    this.options.rejections.add(dial, this.options.now())
+    this.options.onIncomingRejected(dial.from, dial.message)
   }
 }
 
@@ -333,6 +333,6 @@ const authMethodsOf = (security: Security): readonly PortAuth[] => {
   if (security === 'plain') return [{ kind: 'plain' }]
   const { keys, certificates } = security
   if (certificates === undefined || certificates === null) return [{ kind: 'keys', keys }]
-  const certified: PortAuth = { kind: 'certificates', pem: certificates.pem }
-  return [certificates.required ? certified : { kind: 'keys', keys }, certified]
+  const usesCertificate: PortAuth = { kind: 'certificates', pem: certificates.pem }
+  return [certificates.required ? usesCertificate : { kind: 'keys', keys }, usesCertificate]
 }

@@ -33,7 +33,7 @@ export class FrameWriter {
   private flushing = false
   self: LocalIdentity
   /** Number of dials so far, to all members. It orders this incarnation's connections. */
-  dials = 0
+  dialCount = 0
   /** This replica's certificate-only port, advertised in each hello, or 0 for none. */
   tlsPort = 0
 
@@ -55,30 +55,30 @@ export class FrameWriter {
   }
 
   /** Writes a frame with the group's current Raft state. Returns false if the queue is full. */
-  writeStamped(wire: FrameSink, kind: number, group: number, to: number, body = EMPTY, prefix = EMPTY): boolean {
+  writeStamped(connection: FrameSink, kind: number, group: number, to: number, body = EMPTY, prefix = EMPTY): boolean {
     this.receiver.stamp(group, to, this.stamp)
-    return this.push(wire, kind, group, to, this.stamp, body, prefix)
+    return this.push(connection, kind, group, to, this.stamp, body, prefix)
   }
 
   /** Writes a frame without Raft state, for connection control or streams. */
-  writeUnstamped(wire: FrameSink, kind: number, to: number, body = EMPTY, prefix = EMPTY, group = 0): boolean {
-    return this.push(wire, kind, group, to, BLANK, body, prefix)
+  writeUnstamped(connection: FrameSink, kind: number, to: number, body = EMPTY, prefix = EMPTY, group = 0): boolean {
+    return this.push(connection, kind, group, to, BLANK, body, prefix)
   }
 
   /** Writes a frame that echoes the recipient's timestamp. */
-  writeEcho(wire: FrameSink, kind: number, to: number, sentUs: number): boolean {
+  writeEcho(connection: FrameSink, kind: number, to: number, sentUs: number): boolean {
     this.pong.echoUs = sentUs
-    return this.push(wire, kind, 0, to, this.pong, EMPTY, EMPTY)
+    return this.push(connection, kind, 0, to, this.pong, EMPTY, EMPTY)
   }
 
   /** Flushes all frames written since the last flush, with one write per connection. */
   flush(): void {
-    for (const wire of this.written) wire.flush()
+    for (const connection of this.written) connection.flush()
     this.written.clear()
   }
 
   private push(
-    wire: FrameSink,
+    connection: FrameSink,
     kind: number,
     group: number,
     to: number,
@@ -91,8 +91,8 @@ export class FrameWriter {
     head.group = group
     head.to = to
     head.sentUs = this.clock.toWire(this.now())
-    if (!wire.push(head, stamp, body, prefix)) return false
-    this.written.add(wire)
+    if (!connection.push(head, stamp, body, prefix)) return false
+    this.written.add(connection)
     if (!this.flushing) {
       // Flush in a microtask, in case the caller does not.
       this.flushing = true

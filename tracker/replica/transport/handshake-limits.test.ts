@@ -11,20 +11,20 @@ function setUp(known: readonly string[] = []) {
   const away: string[] = []
   const networks = new KnownNetworks(2)
   for (const address of known) networks.add(address)
-  const strangers = new HandshakeLimiter<string>(
+  const limiter = new HandshakeLimiter<string>(
     LIMITS,
     (who) => away.push(who),
     (network) => networks.has(network),
   )
-  return { away, strangers, come: (who: string, address: string) => strangers.add(who, address) }
+  return { away, strangers: limiter, come: (who: string, address: string) => limiter.add(who, address) }
 }
 
 test('an address over its limit loses its own oldest connection', () => {
-  const { away, come, strangers } = setUp()
+  const { away, come, strangers: limiter } = setUp()
   come('other', '10.0.0.2')
   for (const n of [1, 2, 3, 4, 5]) come(`a${n}`, '10.0.0.1')
   assert.deepEqual(away, ['a1', 'a2'])
-  strangers.remove('a3')
+  limiter.remove('a3')
   come('a6', '10.0.0.1')
   assert.deepEqual(away, ['a1', 'a2'])
 })
@@ -50,17 +50,17 @@ test('a flood from unknown addresses does not evict connections from known ones'
 test('a connection that does not authenticate in time is evicted', (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] })
   const evicted: string[] = []
-  const strangers = new HandshakeLimiter<string>(
+  const limiter = new HandshakeLimiter<string>(
     { ...LIMITS, timeoutMs: 5 },
     (who, reason) => void evicted.push(`${who} ${reason}`),
     () => false,
   )
-  strangers.add('slow', '10.0.0.1')
+  limiter.add('slow', '10.0.0.1')
   t.mock.timers.tick(4)
   assert.deepEqual(evicted, [])
   t.mock.timers.tick(1)
   assert.deepEqual(evicted, ['slow late'])
-  assert.equal(strangers.count, 0)
+  assert.equal(limiter.count, 0)
 })
 
 test('networkOf unmaps IPv4 addresses and groups IPv6 addresses by /64', () => {

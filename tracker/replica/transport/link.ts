@@ -68,13 +68,13 @@ const TRANSIENT_CODES: readonly string[] = ['cut by a fault on request', 'no clu
 export type LinkState = 'stopped' | 'dialing' | 'up' | 'refused'
 
 export class Link {
-  readonly o: LinkOptions
+  readonly options: LinkOptions
   state: LinkState = 'stopped'
   /** The connection once it has been welcomed, otherwise null. */
-  wire: FramedConnection | null = null
+  connection: FramedConnection | null = null
   /** The reason for the last failure or disconnect. */
   lastError = ''
-  connects = 0
+  connectCount = 0
   private socket: Socket | null = null
   private timer: ReturnType<typeof setTimeout> | undefined
   /** Number of the current dial attempt. Callbacks of older attempts are ignored. */
@@ -91,16 +91,16 @@ export class Link {
   private untrustedSinceMs = Number.POSITIVE_INFINITY
   private delay = 0
   /** An address at which the peer was just seen, or null. It is dialed once. */
-  private seenAt: Address | null = null
+  private observedAddress: Address | null = null
   /** An alternative address, which every second dial uses. */
   private alternativeAddress: Address | null
   /** The address of the current dial. */
-  private at: Address
+  private currentAddress: Address
 
   constructor(options: LinkOptions) {
-    this.o = options
+    this.options = options
     this.alternativeAddress = options.peer.alternativeAddress ?? null
-    this.at = options.peer.address
+    this.currentAddress = options.peer.address
   }
 
   start(): void {
@@ -113,23 +113,23 @@ export class Link {
    */
   redialHost(host: string): void {
     if (this.state === 'stopped' || this.state === 'up' || this.socket?.remoteAddress === host) return
-    this.redialAt({ host, port: (this.alternativeAddress ?? this.o.peer.address).port })
+    this.redialAt({ host, port: (this.alternativeAddress ?? this.options.peer.address).port })
   }
 
   /**
    * Sets the alternative address, or clears it with null. A new address is dialed immediately if the link is
    * down.
    */
-  setAlternativeAddress(elsewhere: Address | null): void {
+  setAlternativeAddress(alternativeAddress: Address | null): void {
     const { host = '', port = 0 } = this.alternativeAddress ?? {}
-    this.alternativeAddress = elsewhere
-    if (elsewhere === null || (elsewhere.host === host && elsewhere.port === port)) return
-    if (this.state !== 'stopped' && this.state !== 'up') this.redialAt(elsewhere)
+    this.alternativeAddress = alternativeAddress
+    if (alternativeAddress === null || (alternativeAddress.host === host && alternativeAddress.port === port)) return
+    if (this.state !== 'stopped' && this.state !== 'up') this.redialAt(alternativeAddress)
   }
 
   private redialAt(address: Address): void {
     this.end(this.lastError)
-    this.seenAt = address
+    this.observedAddress = address
     this.dial()
   }
 
@@ -148,7 +148,7 @@ export class Link {
   /** Closes the connection and stops dialing. Queued frames are lost. */
   stop(reason: string): void {
     this.end(reason)
-    this.seenAt = null
+    this.observedAddress = null
     this.state = 'stopped'
     this.failures = 0
   }
@@ -156,7 +156,7 @@ export class Link {
   /** Sets the injected delay. */
   set delayMs(ms: number) {
     this.delay = ms
-    if (this.wire !== null) this.wire.delayMs = ms
+    if (this.connection !== null) this.connection.delayMs = ms
   }
 
   /**
@@ -164,18 +164,18 @@ export class Link {
    * interval.
    */
   checkLiveness(nowMs: number): void {
-    const { wire } = this
-    if (wire === null) return
-    const { channel, deadAfterMs, writer, peer } = this.o
+    const { connection } = this
+    if (connection === null) return
+    const { channel, deadAfterMs, writer, peer } = this.options
     const timeoutMs = channel === BULK ? deadAfterMs * BULK_TIMEOUT_FACTOR : deadAfterMs
-    const lastActivityMs = channel === BULK ? Math.max(wire.lastContactMs, wire.lastWriteMs) : wire.lastContactMs
+    const lastActivityMs = channel === BULK ? Math.max(connection.lastContactMs, connection.lastWriteMs) : connection.lastContactMs
     const revocationReason = this.revocationReason(nowMs)
-    if (revocationReason !== '') wire.close(revocationReason)
+    if (revocationReason !== '') connection.close(revocationReason)
     else if (nowMs - lastActivityMs > timeoutMs)
-      wire.close(`no data received for ${Math.round(nowMs - lastActivityMs)} ms`)
+      connection.close(`no data received for ${Math.round(nowMs - lastActivityMs)} ms`)
     else {
-      writer.writeUnstamped(wire, PING, peer.id)
-      this.upgradeToCertificate(wire, nowMs)
+      writer.writeUnstamped(connection, PING, peer.id)
+      this.upgradeToCertificate(connection, nowMs)
     }
   }
 
@@ -184,7 +184,7 @@ export class Link {
    * certificate gets a grace period.
    */
   private revocationReason(nowMs: number): string {
-    if (isCredentialActive(this.o.security, this.credential)) {
+    if (isCredentialActive(this.options.security, this.credential)) {
       this.untrustedSinceMs = Number.POSITIVE_INFINITY
       return ''
     }
@@ -199,19 +199,19 @@ export class Link {
    * Dials a replacement with certificates if the connection uses the key or a removed CA, and switches over
    * on success.
    */
-  private upgradeToCertificate(wire: FramedConnection, nowMs: number): void {
-    const { security, lookup, peer, writer, tlsPort } = this.o
-    const good = this.route?.auth === 'certificate' && this.untrustedSinceMs === Number.POSITIVE_INFINITY
-    const route = routesTo(security, this.at, tlsPort())[0]
-    if (good || route?.auth !== 'certificate' || nowMs < this.certificatesFromMs) return
+  private upgradeToCertificate(connection: FramedConnection, nowMs: number): void {
+    const { security, lookup, peer, writer, tlsPort } = this.options
+    const usesTrustedCertificate = this.route?.auth === 'certificate' && this.untrustedSinceMs === Number.POSITIVE_INFINITY
+    const route = routesTo(security, this.currentAddress, tlsPort())[0]
+    if (usesTrustedCertificate || route?.auth !== 'certificate' || nowMs < this.certificatesFromMs) return
     // Allow only one such dial at a time.
     this.certificatesFromMs = Number.POSITIVE_INFINITY
     const socket = dial(
-      { route, security, lookup, name: writer.self.name, expectedMember: { name: peer.name, host: this.at.host } },
+      { route, security, lookup, name: writer.self.name, expectedMember: { name: peer.name, host: this.currentAddress.host } },
       (opened, credential) => {
         clearTimeout(timeout)
         this.retryCertificates()
-        if (this.wire !== wire) return void opened.destroy()
+        if (this.connection !== connection) return void opened.destroy()
         this.end('replaced by a connection that uses certificates')
         this.state = 'dialing'
         this.routes = [route]
@@ -220,26 +220,26 @@ export class Link {
       },
       (failure) => {
         clearTimeout(timeout)
-        this.certificatesFromMs = this.o.now() + certificateRetryMs(failure)
-        if (failure.certificate === true) this.o.onUntrusted(failure, route)
+        this.certificatesFromMs = this.options.now() + certificateRetryMs(failure)
+        if (failure.certificate === true) this.options.onUntrusted(failure, route)
       },
     )
     const timeout = setTimeout(() => socket.destroy(), CONNECT_TIMEOUT_MS)
   }
 
   private dial(): void {
-    const { peer, security, tlsPort, now } = this.o
+    const { peer, security, tlsPort, now } = this.options
     if (this.state !== 'refused') this.state = 'dialing'
-    const usual = this.alternativeAddress !== null && this.failures % 2 === 1 ? this.alternativeAddress : peer.address
-    this.at = this.seenAt ?? usual
+    const defaultAddress = this.alternativeAddress !== null && this.failures % 2 === 1 ? this.alternativeAddress : peer.address
+    this.currentAddress = this.observedAddress ?? defaultAddress
     const byKey = security === 'plain' || security.certificates?.required !== true
-    this.routes = routesTo(security, this.at, byKey && now() < this.certificatesFromMs ? 0 : tlsPort())
+    this.routes = routesTo(security, this.currentAddress, byKey && now() < this.certificatesFromMs ? 0 : tlsPort())
     this.failed = null
     this.tryRoute(0)
   }
 
   private tryRoute(number: number): void {
-    const { peer, security, lookup, writer } = this.o
+    const { peer, security, lookup, writer } = this.options
     const route = this.routes[number]
     if (route === undefined) {
       this.fail({ wrongKey: true, message: 'no network key is configured' })
@@ -250,7 +250,7 @@ export class Link {
     const current = (): boolean => this.attempt === attempt && this.state !== 'stopped'
     this.limit(attempt)
     this.socket = dial(
-      { route, security, lookup, name: writer.self.name, expectedMember: { name: peer.name, host: this.at.host } },
+      { route, security, lookup, name: writer.self.name, expectedMember: { name: peer.name, host: this.currentAddress.host } },
       (socket, credential) => {
         if (current()) this.opened(socket, credential, attempt)
         else socket.destroy()
@@ -276,8 +276,8 @@ export class Link {
   private onRouteFailed(failure: DialFailure): void {
     const { route } = this
     const next = nextRoute(this.routes, this.routeIndex, failure)
-    if (route?.auth === 'certificate') this.certificatesFromMs = this.o.now() + certificateRetryMs(failure)
-    if (route !== undefined && failure.certificate === true) this.o.onUntrusted(failure, route)
+    if (route?.auth === 'certificate') this.certificatesFromMs = this.options.now() + certificateRetryMs(failure)
+    if (route !== undefined && failure.certificate === true) this.options.onUntrusted(failure, route)
     this.failed = moreInformativeFailure(this.failed, failure)
     if (next < 0) {
       this.fail(this.failed)
@@ -296,10 +296,10 @@ export class Link {
   }
 
   private sendHello(socket: Socket, number: number): void {
-    const { peer, channel, writer, queueBytes, counters, now } = this.o
-    const wire: FramedConnection = new FramedConnection(socket, queueBytes, counters, now, {
+    const { peer, channel, writer, queueBytes, counters, now } = this.options
+    const connection: FramedConnection = new FramedConnection(socket, queueBytes, counters, now, {
       frame: (frame) => {
-        if (this.attempt === number) this.receive(wire, frame)
+        if (this.attempt === number) this.receive(connection, frame)
         return undefined
       },
       closed: (reason) => {
@@ -307,7 +307,7 @@ export class Link {
           this.fail({ wrongKey: false, message: reason })
       },
     })
-    wire.delayMs = this.delay
+    connection.delayMs = this.delay
     const { clusterId, id, name, address = '', maxClusterVersion, incarnation, incarnationInfo } = writer.self
     const hello = encodeHello({
       clusterId,
@@ -318,55 +318,55 @@ export class Link {
       channel,
       level: maxClusterVersion,
       incarnation,
-      dial: ++writer.dials,
+      dial: ++writer.dialCount,
       ...(incarnationInfo === undefined ? {} : { life: incarnationInfo }),
       ...(writer.tlsPort === 0 ? {} : { tlsPort: writer.tlsPort }),
     })
-    writer.writeUnstamped(wire, HELLO, peer.id, hello)
+    writer.writeUnstamped(connection, HELLO, peer.id, hello)
   }
 
-  private receive(wire: FramedConnection, frame: Frame): void {
-    const { writer, peer } = this.o
+  private receive(connection: FramedConnection, frame: Frame): void {
+    const { writer, peer } = this.options
     // The peer pings to check whether this incarnation is alive when another one connects with the same ID.
-    if (this.wire !== null && frame.kind === PING) writer.writeEcho(wire, PONG, peer.id, frame.sentUs)
-    else if (this.wire !== null) this.o.reply(frame)
+    if (this.connection !== null && frame.kind === PING) writer.writeEcho(connection, PONG, peer.id, frame.sentUs)
+    else if (this.connection !== null) this.options.reply(frame)
     else if (frame.kind === WELCOME) {
       clearTimeout(this.timer)
-      wire.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
-      this.wire = wire
+      connection.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
+      this.connection = connection
       this.state = 'up'
       this.failures = 0
-      this.seenAt = null
-      this.connects++
-      this.o.changed()
-      this.o.up()
+      this.observedAddress = null
+      this.connectCount++
+      this.options.changed()
+      this.options.up()
     } else if (frame.kind === REJECTED) {
       const rejection = decodeRejection(frame.body)
-      if (rejection === null) wire.close('the peer rejected the connection without a reason')
+      if (rejection === null) connection.close('the peer rejected the connection without a reason')
       else if (rejection.code === 'certificate')
         this.onRouteFailed({ wrongKey: false, certificate: true, message: rejection.message })
       else this.onRejected(rejection)
-    } else wire.close('the peer sent an unexpected frame during the handshake')
+    } else connection.close('the peer sent an unexpected frame during the handshake')
   }
 
   private onRejected(rejection: Rejection): void {
     // Report only rejections from the directory's address. Another replica may be listening at an alternative
     // one.
-    if (this.at === this.o.peer.address) this.o.rejected(rejection)
+    if (this.currentAddress === this.options.peer.address) this.options.rejected(rejection)
     // The callback may have stopped this link.
     if (this.state !== 'stopped') this.fail({ wrongKey: false, message: rejection.message }, rejection)
   }
 
   /** Ends the current dial or connection and schedules the next dial. */
   private fail(failure: DialFailure, refusal: Rejection | null = null): void {
-    if (failure.wrongKey && this.route !== undefined) this.o.onUntrusted(failure, this.route)
+    if (failure.wrongKey && this.route !== undefined) this.options.onUntrusted(failure, this.route)
     this.end(failure.message)
-    if (this.seenAt !== null) {
-      this.seenAt = null
+    if (this.observedAddress !== null) {
+      this.observedAddress = null
       this.dial()
       return
     }
-    const rejection = this.at === this.o.peer.address ? refusal : null
+    const rejection = this.currentAddress === this.options.peer.address ? refusal : null
     const persistent =
       failure.wrongKey ||
       failure.certificate === true ||
@@ -378,22 +378,22 @@ export class Link {
       () => {
         if (this.state !== 'stopped') this.dial()
       },
-      backoffMs(this.failures, this.state === 'refused', this.o.random()),
+      backoffMs(this.failures, this.state === 'refused', this.options.random()),
     )
-    this.o.changed()
+    this.options.changed()
   }
 
   private end(reason: string): void {
-    const { wire, socket } = this
+    const { connection, socket } = this
     clearTimeout(this.timer)
     this.attempt++
     this.lastError = reason
-    this.wire = null
+    this.connection = null
     this.socket = null
     socket?.destroy()
-    if (wire === null) return
-    wire.close(reason)
-    this.o.down(reason)
+    if (connection === null) return
+    connection.close(reason)
+    this.options.down(reason)
   }
 }
 

@@ -107,7 +107,7 @@ test('a saved TLS session is never resumed, before or after its key is removed',
   )
 })
 
-const connects = (a: TestMember): number => a.stateOf(2)!.connects
+const connects = (a: TestMember): number => a.stateOf(2)!.connectCount
 
 test('removing a key locally closes the connections dialed with it, even if the other side still accepts it', async () => {
   let mine = parseKeyFile(`${OTHER_KEY}\n${KEY}`)

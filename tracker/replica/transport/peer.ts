@@ -64,7 +64,7 @@ export class PeerConnections {
   readonly peer: Peer
   readonly counters = newCounters()
   readonly streams: OutgoingStreams
-  private readonly o: PeerOptions
+  private readonly options: PeerOptions
   private readonly links: readonly Link[]
   private heldAppend: { group: number; message: Uint8Array } | null = null
   private heldAppendTimer: ReturnType<typeof setTimeout> | undefined
@@ -79,9 +79,9 @@ export class PeerConnections {
 
   constructor(peer: Peer, options: PeerOptions) {
     this.peer = peer
-    this.o = options
+    this.options = options
     this.links = CHANNELS.map((channel) => this.link(channel))
-    this.streams = new OutgoingStreams(options.writer, peer.id, () => this.links[BULK]!.wire)
+    this.streams = new OutgoingStreams(options.writer, peer.id, () => this.links[BULK]!.connection)
   }
 
   start(): void {
@@ -101,8 +101,8 @@ export class PeerConnections {
   }
 
   /** Sets an alternative address, or clears it with null. */
-  setAlternativeAddress(elsewhere: Address | null): void {
-    for (const link of this.links) link.setAlternativeAddress(elsewhere)
+  setAlternativeAddress(alternativeAddress: Address | null): void {
+    for (const link of this.links) link.setAlternativeAddress(alternativeAddress)
   }
 
   /** Returns the route by which a channel was opened. */
@@ -112,7 +112,7 @@ export class PeerConnections {
 
   /** Returns a channel's remote IP address, or '' if it is down. */
   remoteAddressOf(channel: Channel): string {
-    return this.links[channel]!.wire?.socket.remoteAddress ?? ''
+    return this.links[channel]!.connection?.socket.remoteAddress ?? ''
   }
 
   stop(reason: string): void {
@@ -130,7 +130,7 @@ export class PeerConnections {
   raft(group: number, message: Uint8Array): void {
     const type = raftType(message)
     const append = type === MSG_APP
-    const small = append && this.o.emptyAppendDelayMs > 0 && message.length <= MAX_EMPTY_APPEND_BYTES
+    const small = append && this.options.emptyAppendDelayMs > 0 && message.length <= MAX_EMPTY_APPEND_BYTES
     if (small && messageInfo(message)?.entries === 0) {
       this.delayEmptyAppend(group, message)
       return
@@ -142,20 +142,20 @@ export class PeerConnections {
 
   /** Queues a batch. Returns false if it was not accepted. */
   batch(group: number, incarnation: number, number: number, section: Uint8Array): boolean {
-    const wire = this.links[APPENDS]!.wire
+    const connection = this.links[APPENDS]!.connection
     const prefix = encodeBatchHead(incarnation, number)
     const sent =
-      wire !== null &&
-      wire.queuedBytes + section.length <= BATCH_QUEUE_BYTES &&
-      this.o.writer.writeStamped(wire, BATCH, group, this.peer.id, section, prefix)
+      connection !== null &&
+      connection.queuedBytes + section.length <= BATCH_QUEUE_BYTES &&
+      this.options.writer.writeStamped(connection, BATCH, group, this.peer.id, section, prefix)
     if (!sent) this.rejectedBatches++
     return sent
   }
 
   batchNotice(group: number, incarnation: number, number: number, verdict: number): void {
-    const wire = this.links[APPENDS]!.wire
+    const connection = this.links[APPENDS]!.connection
     const body = encodeBatchHead(incarnation, number, verdict)
-    if (wire === null || !this.o.writer.writeStamped(wire, NOTICE, group, this.peer.id, body)) this.droppedFrames++
+    if (connection === null || !this.options.writer.writeStamped(connection, NOTICE, group, this.peer.id, body)) this.droppedFrames++
   }
 
   keepalive(group: number, body?: Uint8Array): void {
@@ -167,11 +167,11 @@ export class PeerConnections {
    * dropped.
    */
   relay(body: Uint8Array): boolean {
-    const { wire } = this.links[BULK]!
-    const lost = this.fault?.loss !== undefined && this.o.random() < this.fault.loss
-    if (lost || wire === null || this.maxClusterVersion < RELAY_MIN_VERSION) return false
-    if (wire.queuedBytes + body.length > RELAY_QUEUE_BYTES) return false
-    return this.o.writer.writeUnstamped(wire, RELAY, this.peer.id, body)
+    const { connection } = this.links[BULK]!
+    const lost = this.fault?.loss !== undefined && this.options.random() < this.fault.loss
+    if (lost || connection === null || this.maxClusterVersion < RELAY_MIN_VERSION) return false
+    if (connection.queuedBytes + body.length > RELAY_QUEUE_BYTES) return false
+    return this.options.writer.writeUnstamped(connection, RELAY, this.peer.id, body)
   }
 
   /** True if the member is connected and supports relay frames. */
@@ -189,37 +189,37 @@ export class PeerConnections {
     clearTimeout(this.faultTimer)
     this.fault = fault
     if (fault !== null) {
-      const inMs = Math.max(0, Math.min(fault.untilMs - this.o.now(), 2 ** 31 - 1))
+      const inMs = Math.max(0, Math.min(fault.untilMs - this.options.now(), 2 ** 31 - 1))
       this.faultTimer = setTimeout(() => this.setFault(null), inMs)
     }
     for (const link of this.links) link.delayMs = fault?.delayMs ?? 0
     const cut = fault?.cut
     if (cut === 'out' || cut === 'both') this.disconnect('blocked by an injected fault')
     else this.start()
-    this.o.changed()
+    this.options.changed()
   }
 
   status(): PeerStatus {
     const { peer, counters } = this
     const state = this.state()
-    const bad = this.links.find((l) => l.state !== 'up')
-    const certified = this.links.every((l) => l.route?.auth === 'certificate')
-    const heard = Number.isFinite(this.lastContactMs) ? this.o.now() - this.lastContactMs : null
+    const downLink = this.links.find((l) => l.state !== 'up')
+    const usesCertificate = this.links.every((l) => l.route?.auth === 'certificate')
+    const heard = Number.isFinite(this.lastContactMs) ? this.options.now() - this.lastContactMs : null
     return {
       id: peer.id,
       name: peer.name,
       address: addressText(peer.address),
       state,
-      detail: detailOf(state, bad, certified),
+      detail: detailOf(state, downLink, usesCertificate),
       lastError: this.links.find((l) => l.lastError !== '')?.lastError ?? '',
       rttMs: this.rttMs,
       maxClusterVersion: this.maxClusterVersion,
       msSinceContact: heard,
-      queuedBytes: this.links.reduce((sum, l) => sum + (l.wire?.queuedBytes ?? 0), 0),
+      queuedBytes: this.links.reduce((sum, l) => sum + (l.connection?.queuedBytes ?? 0), 0),
       droppedFrames: this.droppedFrames,
       rejectedBatches: this.rejectedBatches,
       ...counters,
-      connects: this.links.reduce((sum, l) => sum + l.connects, 0),
+      connectCount: this.links.reduce((sum, l) => sum + l.connectCount, 0),
     }
   }
 
@@ -233,9 +233,9 @@ export class PeerConnections {
 
   /** Sends a frame that may be dropped. */
   private sendUnreliable(channel: Channel, kind: number, group: number, body?: Uint8Array): void {
-    const { wire } = this.links[channel]!
-    const lost = this.fault?.loss !== undefined && this.o.random() < this.fault.loss
-    if (lost || wire === null || !this.o.writer.writeStamped(wire, kind, group, this.peer.id, body))
+    const { connection } = this.links[channel]!
+    const lost = this.fault?.loss !== undefined && this.options.random() < this.fault.loss
+    if (lost || connection === null || !this.options.writer.writeStamped(connection, kind, group, this.peer.id, body))
       this.droppedFrames++
   }
 
@@ -245,7 +245,7 @@ export class PeerConnections {
     this.heldAppend = { group, message: Uint8Array.from(message) }
     if (waits) return
     clearTimeout(this.heldAppendTimer)
-    this.heldAppendTimer = setTimeout(() => this.release(), this.o.emptyAppendDelayMs)
+    this.heldAppendTimer = setTimeout(() => this.release(), this.options.emptyAppendDelayMs)
   }
 
   private release(): void {
@@ -255,7 +255,7 @@ export class PeerConnections {
   }
 
   private link(channel: Channel): Link {
-    const { writer, security, lookup, now, random, deadAfterMs, up, down, rejected, onUntrusted, changed } = this.o
+    const { writer, security, lookup, now, random, deadAfterMs, up, down, rejected, onUntrusted, changed } = this.options
     return new Link({
       peer: this.peer,
       channel,
@@ -282,25 +282,25 @@ export class PeerConnections {
   }
 
   private reply(channel: Channel, frame: Frame): void {
-    const now = this.o.now()
+    const now = this.options.now()
     this.lastContactMs = now
     this.maxClusterVersion = frame.maxClusterVersion
     if (frame.kind === STREAM_ACK) this.streams.handleAck(frame)
     else if (frame.kind === PONG && channel === CONTROL) {
-      const sent = this.o.clock.fromWire(frame.echoUs, now)
+      const sent = this.options.clock.fromWire(frame.echoUs, now)
       const first = this.rttMs === null
       if (Number.isFinite(sent)) this.rttMs = now - sent
-      if (first) this.o.changed()
+      if (first) this.options.changed()
     }
   }
 }
 
-const detailOf = (state: PeerState, link: Link | undefined, certified: boolean): string => {
-  if (state === 'connected') return certified ? 'connected by certificate' : 'connected'
+const detailOf = (state: PeerState, link: Link | undefined, usesCertificate: boolean): string => {
+  if (state === 'connected') return usesCertificate ? 'connected by certificate' : 'connected'
   if (state === 'cut') return 'blocked by an injected fault, which expires automatically'
   const reason = link?.lastError === '' || link === undefined ? '' : `: ${link.lastError}`
   if (state !== 'refused')
-    return link === undefined ? state : `dialing ${CHANNEL_NAMES[link.o.channel]}${reason}`
+    return link === undefined ? state : `dialing ${CHANNEL_NAMES[link.options.channel]}${reason}`
   return reason === ': wrong network key'
     ? 'refused: wrong network key; give both replicas the same --network-key-file'
     : `refused${reason}`

@@ -46,10 +46,10 @@ each('a stream arrives complete, and the receiver confirms its end', () =>
 
 each('a slow receiver applies backpressure without delaying heartbeats', () =>
   withMembers([{}, {}], async (a, b) => {
-    let letGo = (): void => {}
+    let release = (): void => {}
     const { sink, chunks } = collectingSink(b!)
     const held = new Promise<void>((resolve) => {
-      letGo = resolve
+      release = resolve
     })
     b!.sink = () => ({
       ...sink,
@@ -79,7 +79,7 @@ each('a slow receiver applies backpressure without delaying heartbeats', () =>
     stuck = written < 40
     assert.equal(chunks.length, 1)
     assert.ok(stuck, `${written} chunks of 1 MiB are in flight`)
-    letGo()
+    release()
     await all
     assert.equal(chunks.length, 40)
   }),
@@ -110,7 +110,7 @@ each('a broken stream resumes at the chunk that the receiver requests', () =>
 
 each('a receiver can reject a stream at its start, at a chunk or at its end, with a reason', () =>
   withMembers([{}, {}], async (a, b) => {
-    const refusedWith = (message: string) => (e: unknown) =>
+    const rejectedWith = (message: string) => (e: unknown) =>
       e instanceof StreamFailed && e.rejected && e.message === message
     b!.sink = () => ({ code: 'malformed', message: 'not now' })
     const at = async (message: string): Promise<void> => {
@@ -120,7 +120,7 @@ each('a receiver can reject a stream at its start, at a chunk or at its end, wit
           for (let i = 0; i < 3; i++) await out.write(new Uint8Array(10))
           await out.end()
         },
-        refusedWith(message),
+        rejectedWith(message),
         message,
       )
     }

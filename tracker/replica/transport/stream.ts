@@ -57,31 +57,31 @@ type Sending = {
 export class OutgoingStreams {
   private readonly writer: FrameWriter
   private readonly member: number
-  private readonly wire: () => StreamConnection | null
+  private readonly connection: () => StreamConnection | null
   private readonly sending = new Map<number, Sending>()
   private numbers = 0
 
-  constructor(writer: FrameWriter, member: number, wire: () => StreamConnection | null) {
+  constructor(writer: FrameWriter, member: number, connection: () => StreamConnection | null) {
     this.writer = writer
     this.member = member
-    this.wire = wire
+    this.connection = connection
   }
 
   open(group: number, head: Uint8Array, totalBytes: number): StreamOut {
     if (head.length > MAX_STREAM_HEAD_BYTES) throw new RangeError(`a stream header of ${head.length} bytes exceeds the maximum of ${MAX_STREAM_HEAD_BYTES} bytes`)
     const stream = ++this.numbers
     const s: Sending = { first: deferred(), done: deferred(), failed: null }
-    const wire = this.wire()
+    const connection = this.connection()
     this.sending.set(stream, s)
     const begin = encodeStreamBegin(stream, totalBytes)
-    if (wire === null || !this.writer.writeUnstamped(wire, STREAM_BEGIN, this.member, head, begin, group))
+    if (connection === null || !this.writer.writeUnstamped(connection, STREAM_BEGIN, this.member, head, begin, group))
       this.fail(stream, new StreamFailed('the bulk connection is down'))
     let number = -1
     const part = async (kind: number, body?: Uint8Array): Promise<void> => {
       if (number < 0) number = await s.first.promise
       if (s.failed !== null) throw s.failed
       const prefix = encodeStreamPart(stream, kind === STREAM_CHUNK ? number++ : number)
-      if (wire === null || !this.writer.writeUnstamped(wire, kind, this.member, body, prefix))
+      if (connection === null || !this.writer.writeUnstamped(connection, kind, this.member, body, prefix))
         throw this.fail(stream, new StreamFailed('the bulk connection is closed or its send queue is full'))
     }
     return {
@@ -90,7 +90,7 @@ export class OutgoingStreams {
         if (chunk.length > MAX_CHUNK_BYTES) throw new RangeError(`a stream chunk of ${chunk.length} bytes exceeds the maximum of ${MAX_CHUNK_BYTES} bytes`)
         await part(STREAM_CHUNK, chunk)
         // This threshold is far below the queue limit, so the next chunk fits.
-        await wire!.waitUntilBelow(HIGH_WATER_BYTES).catch(() => {})
+        await connection!.waitUntilBelow(HIGH_WATER_BYTES).catch(() => {})
         if (s.failed !== null) throw s.failed
       },
       end: async () => {
@@ -99,8 +99,8 @@ export class OutgoingStreams {
       },
       abort: () => {
         // An end frame with a wrong chunk count signals the abort to the receiver.
-        if (wire !== null && this.sending.has(stream))
-          this.writer.writeUnstamped(wire, STREAM_END, this.member, undefined, encodeStreamPart(stream, 2 ** 32 - 1))
+        if (connection !== null && this.sending.has(stream))
+          this.writer.writeUnstamped(connection, STREAM_END, this.member, undefined, encodeStreamPart(stream, 2 ** 32 - 1))
         this.fail(stream, new StreamFailed('aborted by the sender'))
       },
     }
@@ -140,19 +140,19 @@ type Receiving = { readonly sink: StreamSink; next: number }
 /** The incoming streams of one connection. */
 export class IncomingStreams {
   private readonly writer: FrameWriter
-  private readonly wire: () => StreamConnection
+  private readonly connection: () => StreamConnection
   private readonly member: number
   private readonly onBegin: (begin: StreamBegin) => StreamSink | Rejection
   private readonly receiving = new Map<number, Receiving>()
 
   constructor(
     writer: FrameWriter,
-    wire: () => StreamConnection,
+    connection: () => StreamConnection,
     member: number,
     onBegin: (begin: StreamBegin) => StreamSink | Rejection,
   ) {
     this.writer = writer
-    this.wire = wire
+    this.connection = connection
     this.member = member
     this.onBegin = onBegin
   }
@@ -173,11 +173,11 @@ export class IncomingStreams {
     if (r === undefined) return
     if (frame.kind === STREAM_END) return this.end(part.stream, r, part.number)
     if (part.number !== r.next) {
-      this.refuse(part.stream, r, `received stream chunk ${part.number}, expected chunk ${r.next}`)
+      this.reject(part.stream, r, `received stream chunk ${part.number}, expected chunk ${r.next}`)
       return
     }
     r.next++
-    return r.sink.write(part.bytes).catch((e: unknown) => this.refuse(part.stream, r, messageOf(e)))
+    return r.sink.write(part.bytes).catch((e: unknown) => this.reject(part.stream, r, messageOf(e)))
   }
 
   broken(reason: string): void {
@@ -204,7 +204,7 @@ export class IncomingStreams {
 
   private async end(stream: number, r: Receiving, chunks: number): Promise<void> {
     if (chunks !== r.next)
-      return this.refuse(stream, r, `the stream was aborted after ${r.next} of ${chunks} chunks`)
+      return this.reject(stream, r, `the stream was aborted after ${r.next} of ${chunks} chunks`)
     try {
       await r.sink.end()
       this.receiving.delete(stream)
@@ -215,7 +215,7 @@ export class IncomingStreams {
     }
   }
 
-  private refuse(stream: number, r: Receiving, message: string): void {
+  private reject(stream: number, r: Receiving, message: string): void {
     if (!this.receiving.delete(stream)) return
     r.sink.broken(message)
     this.sendAck(stream, STREAM_REJECTED, 0, message)
@@ -223,7 +223,7 @@ export class IncomingStreams {
 
   private sendAck(stream: number, status: number, chunk: number, message = ''): void {
     const body = encodeStreamAck({ stream, status, chunk, message })
-    this.writer.writeUnstamped(this.wire(), STREAM_ACK, this.member, body)
+    this.writer.writeUnstamped(this.connection(), STREAM_ACK, this.member, body)
   }
 }
 

@@ -78,7 +78,7 @@ export class TestMember implements Receiver {
   reads = 0
   admitted: (hello: Hello, rival: CompetingIncarnation | null) => Rejection | null = () => null
   sink: (begin: StreamBegin) => StreamSink | Rejection = () => ({ code: 'malformed', message: 'no' })
-  answer: (query: Uint8Array) => Promise<Uint8Array> = async (q) => q
+  response: (query: Uint8Array) => Promise<Uint8Array> = async (q) => q
   onFrame: (frame: Frame) => void = () => {}
   stampOverrides: Partial<Stamp> = {}
   address: Address = { host: '127.0.0.1', port: 0 }
@@ -158,7 +158,7 @@ export class TestMember implements Receiver {
     return this.sink(begin)
   }
   onQuery(query: Uint8Array): Promise<Uint8Array> {
-    return this.answer(query)
+    return this.response(query)
   }
 
   note(event: string): void {

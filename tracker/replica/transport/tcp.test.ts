@@ -153,7 +153,7 @@ each('reports a member that exits, and reconnects to its new incarnation', () =>
       assert.equal(a!.events.filter((e) => e === 'started 2 1').length, 1)
       a!.transport.send(0, 2, message(MSG_APP, 5))
       await again.until(() => again.receivedFrames.length === 1)
-      assert.equal(a!.stateOf(2)!.connects, 6)
+      assert.equal(a!.stateOf(2)!.connectCount, 6)
     } finally {
       await again.transport.close()
     }
@@ -162,7 +162,7 @@ each('reports a member that exits, and reconnects to its new incarnation', () =>
 
 each('disconnects and redials a member that stops responding', async () => {
   // A server that sends WELCOME and then nothing.
-  const mute = createServer((socket) => {
+  const unresponsive = createServer((socket) => {
     const frame = new Uint8Array(HEADER_BYTES)
     const head = {
       kind: WELCOME,
@@ -178,8 +178,8 @@ each('disconnects and redials a member that stops responding', async () => {
     socket.on('error', () => {})
     socket.write(frame)
   })
-  await new Promise<void>((resolve) => mute.listen(0, '127.0.0.1', resolve))
-  const { port } = mute.address() as AddressInfo
+  await new Promise<void>((resolve) => unresponsive.listen(0, '127.0.0.1', resolve))
+  const { port } = unresponsive.address() as AddressInfo
   try {
     await withMembers(
       [{ security: 'plain', keepaliveMs: 5, maxMissedKeepalives: 2 }],
@@ -192,7 +192,7 @@ each('disconnects and redials a member that stops responding', async () => {
       true,
     )
   } finally {
-    mute.close()
+    unresponsive.close()
   }
 })
 
@@ -292,17 +292,17 @@ each('resolves host names on every dial', async () => {
       assert.equal(lookups.length, 3)
       at.host = '127.0.0.2'
       await b!.transport.close()
-      const there = new TestMember(2, {
+      const advertised = new TestMember(2, {
         listen: { host: '127.0.0.2', port: b!.address.port },
         self: { ...selfOf(2), incarnation: 2 },
       })
-      await there.open()
+      await advertised.open()
       try {
         await a!.until(() => a!.events.filter((e) => e.startsWith('down 2')).length === 3)
         await a!.connected(2)
         assert.ok(lookups.includes('r2.example 127.0.0.2'))
       } finally {
-        await there.transport.close()
+        await advertised.transport.close()
       }
     },
     true,

@@ -48,7 +48,7 @@ export type TcpOptions = {
 export const MAX_PEERS = 64
 
 export class TcpTransport implements ClusterTransport {
-  private readonly o: TcpOptions
+  private readonly options: TcpOptions
   private readonly clock: WireClock
   private readonly writer: FrameWriter
   private readonly acceptor: Acceptor
@@ -64,7 +64,7 @@ export class TcpTransport implements ClusterTransport {
   constructor(options: TcpOptions) {
     const { self, security, receiver, now, random } = options
     if (security !== 'plain' && security.keys().length === 0) throw new Error('no network key is configured')
-    this.o = options
+    this.options = options
     this.clock = new WireClock(now(), random())
     this.writer = new FrameWriter(self, this.clock, now, receiver)
     this.digest = clusterDigest(self.clusterId)
@@ -102,13 +102,13 @@ export class TcpTransport implements ClusterTransport {
 
   /** Starts listening and resolves with the bound address. Rejects if a port cannot be bound. */
   async listen(): Promise<Address> {
-    const { listen, security } = this.o
+    const { listen, security } = this.options
     const [first, second] = this.acceptor.servers
     const port = await listenOn(first!, listen)
     const tlsPort = security === 'plain' ? undefined : security.certificates?.port
     if (second !== undefined && tlsPort !== undefined)
       this.writer.tlsPort = await listenOn(second, { host: listen.host, port: tlsPort })
-    this.pingTimer = setInterval(() => this.checkLiveness(), this.o.keepaliveMs)
+    this.pingTimer = setInterval(() => this.checkLiveness(), this.options.keepaliveMs)
     return { host: listen.host, port }
   }
 
@@ -230,11 +230,11 @@ export class TcpTransport implements ClusterTransport {
   onUntrusted({ message, wrongKey, certificate = false }: DialFailure, connection: DialRoute, name: string): void {
     const identity = typeof connection.auth === 'string' ? '' : connection.auth.identity
     const dial = { from: addressText(connection.address), name, identity, message }
-    this.rejections.add({ ...dial, outgoing: true, wrongKey, certificate }, this.o.now())
+    this.rejections.add({ ...dial, outgoing: true, wrongKey, certificate }, this.options.now())
   }
 
   private frame(frame: Frame): void {
-    const { now, receiver } = this.o
+    const { now, receiver } = this.options
     if (frame.clusterHigh !== this.digest.high || frame.clusterLow !== this.digest.low) {
       this.wrongClusterFrames++
       return
@@ -250,8 +250,8 @@ export class TcpTransport implements ClusterTransport {
   }
 
   private checkLiveness(): void {
-    const nowMs = this.o.now()
-    const wasPaused = nowMs - this.lastCheckMs > 2 * this.o.keepaliveMs
+    const nowMs = this.options.now()
+    const wasPaused = nowMs - this.lastCheckMs > 2 * this.options.keepaliveMs
     this.lastCheckMs = nowMs
     // After a pause, this process has not yet read the frames that would keep its connections alive, so skip
     // one check.
@@ -262,7 +262,7 @@ export class TcpTransport implements ClusterTransport {
   }
 
   private createConnections(peer: Peer): PeerConnections {
-    const { security, lookup, now, random, keepaliveMs, maxMissedKeepalives, emptyAppendDelayMs, receiver } = this.o
+    const { security, lookup, now, random, keepaliveMs, maxMissedKeepalives, emptyAppendDelayMs, receiver } = this.options
     const connection: PeerConnections = new PeerConnections(peer, {
       writer: this.writer,
       clock: this.clock,

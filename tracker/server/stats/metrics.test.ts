@@ -30,7 +30,7 @@ const REPLICA: ReplicaStats = {
   snapshotIndex: 500,
   logBytes: 4096,
   linkBytes: { sent: 700, received: 300 },
-  cycles: 12,
+  busyIterations: 12,
   syncs: 10,
   rejectedIncarnations: 4,
   syncSeconds: 0.25,

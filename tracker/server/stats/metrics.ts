@@ -27,7 +27,7 @@ export type ReplicaStats = {
   /** Bytes exchanged with other members since startup, excluding TLS overhead. */
   readonly linkBytes: { readonly sent: number; readonly received: number }
   /** Number of replica loop iterations that wrote something, since startup. */
-  readonly cycles: number
+  readonly busyIterations: number
   /** Number of synced writes since startup. `syncSeconds` is the time spent in them. */
   readonly syncs: number
   readonly rejectedIncarnations: number
@@ -306,7 +306,7 @@ export const METRICS: readonly Metric[] = [
   counter(
     'skep_cycles_total',
     'Iterations of the replica loop that did work',
-    ofReplica((r) => r.cycles),
+    ofReplica((r) => r.busyIterations),
   ),
   counter(
     'skep_log_syncs_total',

@@ -70,7 +70,7 @@ export const viewOf = (
     deadAfterMs: KEEPALIVE_MS * MAX_MISSED_KEEPALIVES,
     maxVoters: environment.maxVoters,
     autoPromote: true,
-    moved: member.canServeReads(nowMs) ? network.moved() : [],
+    movedMembers: member.canServeReads(nowMs) ? network.moved() : [],
     ...desiredNumbersOf(environment.store.clusterVersion, directory, reports),
   }
 }

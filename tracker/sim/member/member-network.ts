@@ -57,7 +57,7 @@ type AdmittedIncarnation = {
   readonly number: number
   readonly nonce: string
   lastContactMs: number
-  left: boolean
+  onProcessExit: boolean
   /** Nonce of the competing incarnation for which this one last answered a ping. */
   aliveForNonce: string
 }
@@ -66,12 +66,12 @@ type Content =
   | { readonly kind: 'frame'; readonly bytes: Uint8Array }
   | {
       readonly kind: 'refused'
-      readonly refusal: Rejection
+      readonly rejection: Rejection
       /** Nonce of the incarnation that was rejected, so that a later one ignores the rejection. */
       readonly nonce: string | undefined
     }
   | { readonly kind: 'ping' | 'pong'; readonly nonce: string }
-  | { readonly kind: 'question'; readonly number: number; readonly bytes: Uint8Array }
+  | { readonly kind: 'query'; readonly number: number; readonly bytes: Uint8Array }
   | { readonly kind: 'answer'; readonly number: number; readonly bytes: Uint8Array }
 
 /** Message types for the trace, in the order of tracker/sim/env/trace.ts. */
@@ -144,13 +144,13 @@ export class SimulatedNetwork {
     this.streams = new Streams({
       writer: this.writer,
       wire: (to) => this.sinkTo(to, BULK),
-      onAckFailed: (member) => environment.breaks(this.numberOf(member), BULK),
+      onAckFailed: (member) => environment.breakConnection(this.numberOf(member), BULK),
       onBegin: (begin) => this.handler.stream(begin),
     })
   }
 
   /** Attaches the member, which receives all network events from now on. */
-  serve(clusterId: string, id: number, startCount: IncarnationInfo, handler: NetworkHandler): void {
+  attach(clusterId: string, id: number, startCount: IncarnationInfo, handler: NetworkHandler): void {
     this.id = id
     this.handler = handler
     this.digest = clusterDigest(clusterId)
@@ -158,7 +158,7 @@ export class SimulatedNetwork {
   }
 
   /** Updates the peers from the member directory. */
-  follow(directory: Directory, id: number): void {
+  setDirectory(directory: Directory, id: number): void {
     this.directory = directory
     const peers = this.unknownMembers.peers(directory, id)
     this.peers = new Map(peers.map((p) => [p.id, numberOfAddress(`${p.address.host}:1`)]))
@@ -218,7 +218,7 @@ export class SimulatedNetwork {
         clock.cancel(timeout)
         resolve(answer)
       })
-      this.datagram(numberOfAddress(address), QUERIES, { kind: 'question', number, bytes })
+      this.datagram(numberOfAddress(address), QUERIES, { kind: 'query', number, bytes })
     })
   }
 
@@ -228,16 +228,16 @@ export class SimulatedNetwork {
     if (sent.sender.startCount < (this.incarnations.get(from) ?? 0)) return
     switch (sent.kind) {
       case 'frame':
-        if (this.admits(from, sent.sender)) this.read(sent.bytes)
+        if (this.isAdmitted(from, sent.sender)) this.read(sent.bytes)
         break
       case 'refused':
         // A rejected member has no connection, so its streams end.
-        this.streams.refused(sent.sender.id)
+        this.streams.onRejected(sent.sender.id)
         if (sent.nonce === this.writer.self.incarnationInfo?.nonce)
-          this.handler.refused(sent.sender.id, sent.refusal)
+          this.handler.refused(sent.sender.id, sent.rejection)
         break
-      case 'question':
-        void this.answer(from, sent.number, sent.bytes)
+      case 'query':
+        void this.respond(from, sent.number, sent.bytes)
         break
       case 'answer':
         this.pendingQueries.get(sent.number)?.(sent.bytes)
@@ -255,22 +255,22 @@ export class SimulatedNetwork {
   }
 
   /** Responds to a query. There is no response if the handler fails or the process has ended. */
-  private async answer(to: number, number: number, query: Uint8Array): Promise<void> {
+  private async respond(to: number, number: number, query: Uint8Array): Promise<void> {
     const bytes = await this.handler.onQuery(query).catch(() => null)
     if (bytes !== null) this.datagram(to, RESPONSES, { kind: 'answer', number, bytes })
   }
 
   /** Runs the admission check. Returns true if the sender is admitted, and notifies it of some rejections. */
-  private admits(from: number, sender: Sender): boolean {
+  private isAdmitted(from: number, sender: Sender): boolean {
     const { environment, directory } = this
     const { id, name, address, startCount: incarnation, clusterVersion, start } = sender
     const nowMs = environment.clock.now()
     const admitted = this.admittedById.get(id)
     const known = admitted !== undefined && admitted.nonce === start?.nonce
     // Drop messages that arrive after the sender's connections have closed.
-    if (known && admitted.left) return false
+    if (known && admitted.onProcessExit) return false
     const other =
-      known || admitted === undefined || admitted.left || nowMs - admitted.lastContactMs > DEAD_MS
+      known || admitted === undefined || admitted.onProcessExit || nowMs - admitted.lastContactMs > DEAD_MS
         ? null
         : admitted
     const hello = {
@@ -294,7 +294,7 @@ export class SimulatedNetwork {
         INCARNATION_CODES.includes(rejection.code) ||
         (rejection.code === 'removed member' && from !== environment.number)
       if (shouldNotify)
-        this.datagram(from, REJECTIONS, { kind: 'refused', refusal: rejection, nonce: start?.nonce })
+        this.datagram(from, REJECTIONS, { kind: 'refused', rejection: rejection, nonce: start?.nonce })
       if (rejection.code === 'held' && other !== null && start !== undefined)
         this.datagram(other.number, PINGS, { kind: 'ping', nonce: start.nonce })
       return false
@@ -305,14 +305,14 @@ export class SimulatedNetwork {
         number: from,
         nonce: start?.nonce ?? '',
         lastContactMs: nowMs,
-        left: false,
+        onProcessExit: false,
         aliveForNonce: '',
       })
     this.recordAdmitted(from, sender)
     if (start !== undefined && !known)
       this.record({ id, address, incarnation: start.incarnation, nonce: start.nonce, seen: true })
     if (directory !== null && this.unknownMembers.recordConnection(directory, hello))
-      this.follow(directory, this.id)
+      this.setDirectory(directory, this.id)
     return true
   }
 
@@ -334,12 +334,12 @@ export class SimulatedNetwork {
   /** Returns true if this incarnation of the member is connected. */
   isConnected(id: number, nonce: string): boolean {
     const admitted = this.admittedById.get(id)
-    return admitted?.left === false && admitted.nonce === nonce
+    return admitted?.onProcessExit === false && admitted.nonce === nonce
   }
 
   /** Called when the process on node `member` has ended. */
-  left(member: number): void {
-    for (const admitted of this.admittedById.values()) admitted.left ||= admitted.number === member
+  onProcessExit(member: number): void {
+    for (const admitted of this.admittedById.values()) admitted.onProcessExit ||= admitted.number === member
   }
 
   private read(bytes: Uint8Array): void {
@@ -405,7 +405,7 @@ export class SimulatedNetwork {
 
   private datagram(to: number, type: number, content: Content): void {
     if (to === 0) return
-    const reply = content.kind !== 'question'
+    const reply = content.kind !== 'query'
     this.environment.send(to, {
       ...this.from(),
       ...content,

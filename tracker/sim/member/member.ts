@@ -67,7 +67,7 @@ class SimulatedMember implements Member {
   private stopping: { readonly deadlineMs: number; moved: boolean } | null = null
   private diskFailing = false
   /** Index of the configuration change being applied. */
-  private configuring = 0
+  private configurationIndex = 0
   private nextMaintenanceMs = Number.NEGATIVE_INFINITY
   private wakeUp: (() => void) | null = null
   private role = ''
@@ -85,10 +85,10 @@ class SimulatedMember implements Member {
       environment.store,
       {
         onPart: (member, incarnation, producer, first, count) =>
-          this.feed!.part(member, incarnation, producer, first, count),
+          this.feed!.onPartApplied(member, incarnation, producer, first, count),
         onBatch: (member, incarnation, number, taken) => {
-          if (taken) this.feed!.batch(member, incarnation)
-          this.member!.forward.applied(member, incarnation, number)
+          if (taken) this.feed!.onBatchApplied(member, incarnation)
+          this.member!.forwarder.applied(member, incarnation, number)
         },
       },
       () => {
@@ -118,7 +118,7 @@ class SimulatedMember implements Member {
     const { replica } = this.member ?? {}
     return replica !== undefined && replica.status.lastIndex === replica.applied
   }
-  get synced(): number {
+  get syncedBatch(): number {
     return this.log?.syncedBatch ?? 0
   }
   recordedBatchOf(of: Member): number {
@@ -179,7 +179,7 @@ class SimulatedMember implements Member {
     )
     const identity = await this.bootstrap.run()
     this.identity = identity
-    environment.identified(identity.memberId)
+    environment.onIdentified(identity.memberId)
     const members = new MembersMachine(
       observedMachine(environment, swarm, () => this.member),
       firstDirectory(identity),
@@ -209,16 +209,16 @@ class SimulatedMember implements Member {
     })
     this.reports = memberReportsOf(identity, log, member, this.incarnations, network)
     this.connect(identity, log, member)
-    network.follow(members.directory, identity.memberId)
+    network.setDirectory(members.directory, identity.memberId)
     this.abandonTimedOut(0)
     await runEventLoop(this.eventLoopOptions(log, member), newEventLoopStats()).catch((error: unknown) =>
-      this.refused(error, log),
+      this.onRejected(error, log),
     )
     await this.end(log, member)
   }
 
   /** Persists a rejection of this incarnation and rethrows, as in replica-thread/running.ts. */
-  private async refused(error: unknown, log: LogStore): Promise<never> {
+  private async onRejected(error: unknown, log: LogStore): Promise<never> {
     if (error instanceof IncarnationRejected) {
       this.incarnations!.markRejected(error.message)
       await this.incarnations!.save(log)
@@ -237,7 +237,7 @@ class SimulatedMember implements Member {
       stopping.moved = true
       void member.transfer(0, nowMs)
     }
-    return !member.transferring && (this.feed!.idle || member.removed)
+    return !member.isTransferring && (this.feed!.idle || member.removed)
   }
 
   private async end(log: LogStore, member: ReplicaMember<PendingRingBatch>): Promise<void> {
@@ -281,7 +281,7 @@ class SimulatedMember implements Member {
           this.incarnations!.onLeadershipChange(leads, (id, nonce) => this.network.isConnected(id, nonce))
           if (!leads) this.transfers?.retainOnly(null)
         },
-        onConfState: (confState, entry) => this.configured(confState, entry),
+        onConfState: (confState, entry) => this.onConfigurationChange(confState, entry),
       },
       environment.clock.now(),
     )
@@ -306,7 +306,7 @@ class SimulatedMember implements Member {
       partBytes: PART_BYTES,
     })
     const { incarnations, reports } = this
-    network.serve(identity.clusterId, identity.memberId, incarnations!.ownIncarnation, {
+    network.attach(identity.clusterId, identity.memberId, incarnations!.ownIncarnation, {
       frame: (frame) => {
         const report = reports!.receive(frame)
         const { leader, term } = replica.status
@@ -343,19 +343,19 @@ class SimulatedMember implements Member {
     this.wakeUp?.()
   }
 
-  private configured(confState: ConfState, entry: Entry | null): void {
+  private onConfigurationChange(confState: ConfState, entry: Entry | null): void {
     const { members, network, identity } = this
-    this.configuring = entry?.index ?? 0
-    members!.configured(confState, entry)
+    this.configurationIndex = entry?.index ?? 0
+    members!.onConfigurationChange(confState, entry)
     this.roster!.refresh()
     this.transfers?.retainOnly(new Set(idsOf(confState)))
-    network.follow(members!.directory, identity!.memberId)
+    network.setDirectory(members!.directory, identity!.memberId)
   }
 
   private forget(id: number): void {
     this.swarm.forgetMember(id)
     this.incarnations!.forget(id)
-    this.environment.observer.onMemberRemoved(id, this.configuring)
+    this.environment.observer.onMemberRemoved(id, this.configurationIndex)
   }
 
   private eventLoopOptions(log: LogStore, member: ReplicaMember<PendingRingBatch>): Parameters<typeof runEventLoop>[0] {
@@ -474,11 +474,11 @@ class SimulatedMember implements Member {
     if (!this.stopped) this.network.connected(member, channel)
   }
 
-  left(member: number): void {
-    if (!this.stopped) this.network.left(member)
+  onProcessExit(member: number): void {
+    if (!this.stopped) this.network.onProcessExit(member)
   }
 
-  finish(): void {
+  stopGracefully(): void {
     const { environment } = this
     if (this.member === null) environment.stopped()
     this.stopping ??= { deadlineMs: environment.clock.now() + STOP_WAIT_MS, moved: false }

@@ -38,18 +38,18 @@ export const isStream = (kind: number): boolean =>
 
 /** Incoming and outgoing streams by member ID. */
 export class Streams {
-  private readonly o: StreamsOptions
+  private readonly options: StreamsOptions
   private readonly outgoing = new Map<number, OutgoingStreams>()
   private readonly incoming = new Map<number, Incoming>()
 
   constructor(options: StreamsOptions) {
-    this.o = options
+    this.options = options
   }
 
   open(to: number, group: number, head: Uint8Array, totalBytes: number): StreamOut {
     let streams = this.outgoing.get(to)
     if (streams === undefined) {
-      streams = new OutgoingStreams(this.o.writer, to, () => this.o.wire(to))
+      streams = new OutgoingStreams(this.options.writer, to, () => this.options.wire(to))
       this.outgoing.set(to, streams)
     }
     return streams.open(group, head, totalBytes)
@@ -62,7 +62,7 @@ export class Streams {
   }
 
   private from(member: number): Incoming {
-    const { writer, wire, onBegin, onAckFailed } = this.o
+    const { writer, wire, onBegin, onAckFailed } = this.options
     let incoming = this.incoming.get(member)
     if (incoming === undefined) {
       // Acknowledgements use the stream's own connection, so a failure to send one means that it has broken.
@@ -98,8 +98,8 @@ export class Streams {
   }
 
   /** Called when a member rejects this one. If it was sending a stream, it sees the connection break. */
-  refused(member: number): void {
-    if (this.incoming.has(member)) this.o.onAckFailed(member)
+  onRejected(member: number): void {
+    if (this.incoming.has(member)) this.options.onAckFailed(member)
     this.broken(member)
   }
 

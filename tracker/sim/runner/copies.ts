@@ -49,17 +49,17 @@ export type CopiesOptions = {
 }
 
 export class Copies {
-  private readonly o: CopiesOptions
+  private readonly options: CopiesOptions
   /** Disk copies by node number, oldest first. */
   private readonly retained = new Map<number, Copy[]>()
 
   constructor(options: CopiesOptions) {
-    this.o = options
+    this.options = options
     this.collect()
   }
 
   private collect(): void {
-    const { cluster, random, stopped } = this.o
+    const { cluster, random, stopped } = this.options
     cluster.clock.after(random.exponential(COPY_MS), () => {
       if (stopped()) return
       for (const number of cluster.nodesWithDisk()) this.keep(number)
@@ -68,22 +68,22 @@ export class Copies {
   }
 
   private keep(number: number): void {
-    const { disk, member } = this.o.cluster.node(number)
+    const { disk, member } = this.options.cluster.node(number)
     // Skip members whose copies could not be detected: a new member without state knows no peers, and a sole
     // voter needs none.
     if (member?.serving !== true || member.others.length === 0) return
     if (member.voterSets.some((voters) => voters.length === 1)) return
     const copies = this.retained.get(number) ?? []
-    copies.push({ disk: disk.copy(), batch: member.synced, nonce: member.nonce })
+    copies.push({ disk: disk.copy(), batch: member.syncedBatch, nonce: member.nonce })
     if (copies.length > COPIES_KEPT) copies.shift()
     this.retained.set(number, copies)
   }
 
   /** Restarts a member from an older copy of its disk. Calls `done` whatever the outcome. */
   rollBack(number: number, done: () => void): void {
-    const { cluster, random, stopped, canLose } = this.o
+    const { cluster, random, stopped, canLose } = this.options
     this.pollUntil(
-      () => this.settled(number) && this.oldest(number) !== null && canLose(number),
+      () => this.isClusterHealthy(number) && this.oldest(number) !== null && canLose(number),
       HEALTHY_TIMEOUT_MS,
       (found) => {
         const copy = this.oldest(number)
@@ -109,9 +109,9 @@ export class Copies {
   }
 
   duplicate(number: number, done: () => void): void {
-    const { cluster, random, canLose } = this.o
+    const { cluster, random, canLose } = this.options
     this.pollUntil(
-      () => this.settled(number) && canLose(number),
+      () => this.isClusterHealthy(number) && canLose(number),
       HEALTHY_TIMEOUT_MS,
       (found) => {
         if (!found) return done()
@@ -129,10 +129,10 @@ export class Copies {
 
   /** Replaces a node's disk with an older copy. Returns the original disk. */
   private swapInCopy(number: number, { disk, batch }: Copy): VirtualDisk {
-    const { cluster } = this.o
+    const { cluster } = this.options
     const node = cluster.node(number)
     cluster.trace.note(number, 'diskRolledBack', batch)
-    cluster.down(node, 'process')
+    cluster.tearDown(node, 'process')
     const own = node.disk
     node.disk = disk.copy()
     node.copied = true
@@ -141,7 +141,7 @@ export class Copies {
 
   /** Restores the original disk after the copy was rejected, and restarts the member. */
   private restoreOriginal(number: number, own: VirtualDisk, done: () => void): void {
-    const { cluster } = this.o
+    const { cluster } = this.options
     const node = cluster.node(number)
     if (!node.lost) {
       done()
@@ -155,14 +155,14 @@ export class Copies {
 
   /** Checks that the member is readmitted and known to the leader. */
   private expectReadmitted(number: number, what: string, done: () => void): void {
-    const { cluster } = this.o
-    const isIn = (): boolean => {
+    const { cluster } = this.options
+    const isReadmitted = (): boolean => {
       const { member } = cluster.node(number)
       const leader = cluster.leader()
       if (member === null || leader === 0 || !member.isFullyApplied || member.others.length === 0) return false
       return leader === number || cluster.node(leader).member!.recordedBatchOf(member) >= 0
     }
-    this.pollUntil(isIn, READMISSION_TIMEOUT_MS, (is) => {
+    this.pollUntil(isReadmitted, READMISSION_TIMEOUT_MS, (is) => {
       if (!is) cluster.checkers.fail(`m${number} ${what} and was not readmitted`)
       done()
     })
@@ -172,17 +172,17 @@ export class Copies {
    * Starts a copy of a node's disk, at a new address or, with `takes`, at the original's. Returns null if the
    * node limit is reached.
    */
-  private startCopy(number: number, disk: VirtualDisk, takes: boolean): SimulatedNode | null {
-    const { cluster } = this.o
+  private startCopy(number: number, disk: VirtualDisk, takesAddress: boolean): SimulatedNode | null {
+    const { cluster } = this.options
     const original = cluster.node(number)
     const node = cluster.addNode(original.name, original.joins, disk)
     if (node === null) return null
     node.copied = true
     node.copyOf = number
     cluster.trace.note(node.number, 'copyStarted', number)
-    if (takes) {
+    if (takesAddress) {
       cluster.trace.note(node.number, 'addressTaken', number)
-      cluster.connections.take(number, node.number)
+      cluster.connections.takeOverAddress(number, node.number)
     }
     cluster.start(node.number)
     return node
@@ -193,7 +193,7 @@ export class Copies {
    * together they are not a majority.
    */
   private partitionWithFollower(copy: number, original: number): void {
-    const { cluster, random, stopped } = this.o
+    const { cluster, random, stopped } = this.options
     const { voterSets } = cluster.node(cluster.leader()).member!
     const others = cluster.members().filter((n) => n !== original && n !== cluster.leader())
     if (others.length === 0 || voterSets.some((voters) => voters.length < MIN_VOTERS)) return
@@ -215,7 +215,7 @@ export class Copies {
   }
 
   private expectRejected(number: number, what: string, done: () => void): void {
-    const { cluster } = this.o
+    const { cluster } = this.options
     this.pollUntil(
       () => cluster.node(number).lost,
       REJECTION_TIMEOUT_MS,
@@ -227,8 +227,8 @@ export class Copies {
   }
 
   /** Returns true if all members are up and known to the leader, and no membership change is in progress. */
-  private settled(number: number): boolean {
-    const { cluster, isFaultFree } = this.o
+  private isClusterHealthy(number: number): boolean {
+    const { cluster, isFaultFree } = this.options
     const leader = cluster.leader()
     if (!isFaultFree() || leader === 0 || !cluster.members().includes(number)) return false
     const up = (n: number): boolean => {
@@ -248,7 +248,7 @@ export class Copies {
 
   /** Returns the oldest copy that every other member can detect as stale, or null if there is none. */
   private oldest(number: number): Copy | null {
-    const { cluster } = this.o
+    const { cluster } = this.options
     const { member } = cluster.node(number)
     if (member === null) return null
     const others = cluster.members().filter((n) => n !== number)
@@ -265,7 +265,7 @@ export class Copies {
     then: (condition: boolean) => void,
     forMs = 0,
   ): void {
-    const { cluster, stopped } = this.o
+    const { cluster, stopped } = this.options
     const untilMs = cluster.clock.now() + timeoutMs
     let sinceMs = Number.POSITIVE_INFINITY
     const poll = (): void => {

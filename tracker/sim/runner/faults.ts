@@ -151,8 +151,8 @@ export class Faults {
     if (end === null) return
     this.active++
     // Isolate the leader long enough for another to be elected while it still considers itself the leader.
-    const usurped = kind === 'isolateLeader' && this.random.chance(0.5)
-    const lasts = usurped
+    const leaderReplaced = kind === 'isolateLeader' && this.random.chance(0.5)
+    const durationMs = leaderReplaced
       ? LEADER_REPLACEMENT_MS + this.random.below(LEADER_REPLACEMENT_MS)
       : this.drawDuration()
     // Two-phase faults must last long enough for their second phase to be undone too.
@@ -160,8 +160,8 @@ export class Faults {
       kind === 'doubleElection'
         ? DOUBLE_ELECTION_MS
         : kind === 'earlyVote'
-          ? 2 * EARLY_VOTE_MS + lasts
-          : lasts
+          ? 2 * EARLY_VOTE_MS + durationMs
+          : durationMs
     this.cluster.clock.after(ms, () => {
       this.active--
       if (!this.stopped) end()
@@ -182,7 +182,7 @@ export class Faults {
       case 'kill':
         return this.crash([one], 'process')
       case 'restart':
-        cluster.finish(random.chance(0.5) ? leader : one)
+        cluster.stopGracefully(random.chance(0.5) ? leader : one)
         return null
       case 'powerCut':
         return this.crash([one], 'power')
@@ -194,11 +194,11 @@ export class Faults {
         cluster.pause(one)
         return () => cluster.resume(one)
       case 'isolate':
-        return this.separate([one])
+        return this.partitionOff([one])
       case 'isolateLeader':
-        return this.separate([leader])
+        return this.partitionOff([leader])
       case 'partition':
-        return this.separate(random.shuffle([...living]).slice(0, 1 + random.below(living.length - 1)))
+        return this.partitionOff(random.shuffle([...living]).slice(0, 1 + random.below(living.length - 1)))
       case 'oneWay':
         return this.oneWay(random.chance(0.5) ? leader : one)
       case 'stallLink':
@@ -280,13 +280,13 @@ export class Faults {
    */
   private doubleElection(leader: number): () => void {
     const { cluster } = this
-    const heal = this.separate([leader])
+    const heal = this.partitionOff([leader])
     let healed = false
     const end = this.pollUntil(
       () => cluster.nodes.some((s) => s.number !== leader && s.member?.elected === true),
       () => {
         const next = cluster.nodes.find((s) => s.number !== leader && s.member?.elected === true)!.number
-        const healNext = this.separate([next])
+        const healNext = this.partitionOff([next])
         heal()
         healed = true
         for (const number of cluster.nodesWithDisk().filter((n) => n !== leader && n !== next)) {
@@ -315,7 +315,7 @@ export class Faults {
         cluster.change({ kind: 'transfer', to: '' })
         return () => {}
       case 1:
-        return this.separate([leader])
+        return this.partitionOff([leader])
       default:
         return this.crash([leader], random.pick(['process', 'power']))
     }
@@ -348,7 +348,7 @@ export class Faults {
   }
 
   /** Partitions `some` from all other nodes, in both directions. */
-  private separate(some: readonly number[]): () => void {
+  private partitionOff(some: readonly number[]): () => void {
     const { cluster } = this
     const rest = cluster.nodes.map((s) => s.number).filter((n) => !some.includes(n))
     const links = some.flatMap((a) =>

@@ -148,7 +148,7 @@ export const flood = async (seed: number, source: keyof typeof SOURCES): Promise
   const cluster = new Cluster({
     ...{ seed: random.word(), members: 3, maxVoters: 3, clients: 10, swarms: 4, pauseMs: 2000 },
     ...{ expires: false, upgrades: false, preferHighest: false, canary: null, print: null },
-    ...{ snapshotLogBytes: 64 * 1024, pace: { syncMs: 1, syncJitterMs: 0.1 }, drift: 0.005 },
+    ...{ snapshotLogBytes: 64 * 1024, diskSpeed: { syncMs: 1, syncJitterMs: 0.1 }, drift: 0.005 },
     ...{ changesPerSecond: THRESHOLD, start: startMember, core: await coreFor(random.fork()) },
   })
   const { clock, checkers, infoHashes } = cluster

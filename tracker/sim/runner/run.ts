@@ -84,7 +84,7 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
     preferHighest: random.chance(0.3),
     upgrades: random.chance(0.6),
     maxVoters: options.members + random.pick([0, 0, 2]),
-    pace: { syncMs: random.pick([0.2, 1, 8]), syncJitterMs: random.pick([0.1, 4]) },
+    diskSpeed: { syncMs: random.pick([0.2, 1, 8]), syncJitterMs: random.pick([0.1, 4]) },
     // Clock jumps use up the tolerated clock error, so add no drift to them.
     drift: jumps ? 0 : random.pick([0, 0.005, 0.04]),
     canary: options.canary,

@@ -45,9 +45,9 @@ class World {
 
   constructor() {
     const settings = { ...DEFAULT_SETTINGS, passkeys: 'optional' as const }
-    const secret = { hashSeed: 1, hashKey: [1, 2, 3, 4] as const, idKey: [1, 2] as const }
+    const keys = { hashSeed: 1, hashKey: [1, 2, 3, 4] as const, idKey: [1, 2] as const }
     this.apply.apply(
-      bootstrapEntry({ clusterId: 'ab'.repeat(16), ...secret, limits: LIMITS, settings, level: 4 }),
+      bootstrapEntry({ clusterId: 'ab'.repeat(16), ...keys, limits: LIMITS, settings, level: 4 }),
     )
     for (const name of PASSKEYS) {
       const spare = new Uint8Array(64).fill(1)
@@ -58,7 +58,7 @@ class World {
     }
   }
 
-  pass(ms: number): void {
+  advanceTime(ms: number): void {
     this.timeMs += ms
   }
 
@@ -184,7 +184,7 @@ test("passkey totals match the clients' true traffic exactly", async () => {
         const total = ended.get(client.passkey)!
         ended.set(client.passkey, { down: total.down + done.down, up: total.up + done.up })
       }
-      world.pass(random.below(2000))
+      world.advanceTime(random.below(2000))
       if (random.chance(0.03)) world.moveToNewMember()
       if (random.chance(0.01)) await world.restoreIntoNewCluster(random)
       for (const name of PASSKEYS) {

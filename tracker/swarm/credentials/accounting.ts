@@ -211,7 +211,7 @@ export class Accounting extends Accounts {
     const torrent = A[a + A_HASH]!
     if (A[at] === what && A[at + 1] !== torrent && ((now - A[at + 2]!) & 0xffff) <= HYBRID_WINDOW_BUCKETS)
       return true
-    this.guard(at, RECENT_REPORT_WORDS)
+    this.guardWords(at, RECENT_REPORT_WORDS)
     A[at] = what
     A[at + 1] = torrent
     A[at + 2] = now
@@ -257,7 +257,7 @@ export class Accounting extends Accounts {
     const A = this.words
     A[a + A_CHAINED] = this.chainKeyOf(A[a + A_PASSKEY]!, A[a + A_CLIENT]!)
     const head = this.headOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
-    this.guard(head, 1)
+    this.guardWords(head, 1)
     A[a] = A[head]!
     A[head] = this.numberOf(a)
     this.store.control[IN_USE]!++
@@ -283,7 +283,7 @@ export class Accounting extends Accounts {
     const number = this.numberOf(a)
     let from = this.headOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
     while (A[from] !== number) from = this.linkedOffset(from)
-    this.guard(from, 1)
+    this.guardWords(from, 1)
     this.guardAccount(a)
     A[from] = A[a]!
     const r = recordOf(this.store, A[a + A_PASSKEY]!)
@@ -340,10 +340,10 @@ export class Accounting extends Accounts {
   }
 
   private guardAccount(a: number): void {
-    this.guard(a, ACCOUNT_WORDS)
+    this.guardWords(a, ACCOUNT_WORDS)
   }
 
-  private guard(from: number, count: number): void {
+  private guardWords(from: number, count: number): void {
     const { cow } = this.store
     if (cow.active) cow.beforeWrite(ACCOUNTS, from * 4, (from + count) * 4)
   }

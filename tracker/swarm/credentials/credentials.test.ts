@@ -170,7 +170,7 @@ test('a snapshot keeps all credentials, and a backup drops keys and tokens but k
   assert.equal(digest(copy), digest(store))
 
   const left = Buffer.concat(chunks.map(withoutKeys))
-  for (const secret of [bytes(8, 0x5c), bytes(8, 9)]) assert.equal(left.includes(secret), false)
+  for (const keys of [bytes(8, 0x5c), bytes(8, 9)]) assert.equal(left.includes(keys), false)
 
   async function* all(): AsyncGenerator<Uint8Array> {
     yield* chunks

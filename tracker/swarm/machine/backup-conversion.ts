@@ -103,16 +103,16 @@ export async function tableOf(chunks: AsyncIterable<Uint8Array>): Promise<Store>
 /** Yields the chunks of the table rebuilt with other hash parameters. */
 export async function* rehashSnapshot(
   chunks: AsyncIterable<Uint8Array>,
-  secret: HashParameters,
+  keys: HashParameters,
 ): AsyncGenerator<Uint8Array> {
-  yield* takeSnapshot(rehashTable(await tableOf(chunks), secret)).chunks()
+  yield* takeSnapshot(rehashTable(await tableOf(chunks), keys)).chunks()
 }
 
 /** Returns a copy of the table, rebuilt with other hash parameters. */
-export function rehashTable(from: Store, secret: HashParameters): Store {
+export function rehashTable(from: Store, keys: HashParameters): Store {
   const to = new Store(allocate(from.buffers.limits, true))
   initializeTable(to)
-  copyTable(from, to, secret)
+  copyTable(from, to, keys)
   return to
 }
 

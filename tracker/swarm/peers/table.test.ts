@@ -205,18 +205,18 @@ test('expires a peer after twice the maximum interval unless it refreshes', () =
   w.apply.apply(driver.entry([join(1), join(2)]))
   const words = new Int32Array(RING)
   record(join(2), words, 0)
-  let touched = 0
+  let refreshed = 0
   for (let s = 0; s <= 3600 + 60; s += 2) {
     driver.timeMs = s * 1000
     const out = new Uint16Array(600)
     const refreshes: number[] = []
     if (w.announcer.announce(words, 0, 50, 1, out, 0) === 1) {
       refreshes.push(w.announcer.refreshWord)
-      touched++
+      refreshed++
     }
     w.apply.apply(driver.entry([], refreshes))
   }
-  assert.ok(touched > 200, `refreshed once per bucket of ${BUCKET_MS} ms: ${touched}`)
+  assert.ok(refreshed > 200, `refreshed once per bucket of ${BUCKET_MS} ms: ${refreshed}`)
   assert.equal(w.store.peerCount, 1)
   assert.equal(w.store.counter('expired'), 1)
   assert.equal(w.store.counter('stale_refreshes'), 0)

@@ -226,7 +226,7 @@ export class Table {
     at: number,
     hash: number,
   ): void {
-    family.guard(unit, 1)
+    family.guardWords(unit, 1)
     const u = family.units
     const q = unit * family.stride + family.keyLength
     u[q] = this.store.control[C_BUCKET]!
@@ -316,7 +316,7 @@ export class Table {
       this.store.count('stale_refreshes')
       return
     }
-    family.guard(unit, 1)
+    family.guardWords(unit, 1)
     family.units[unit * family.stride + family.keyLength] = this.store.control[C_BUCKET]!
     this.store.count('refreshes')
   }

@@ -127,7 +127,7 @@ function closeGap(store: Store, gap: number): void {
  * Builds a new index after the hash function has changed. Returns a function that installs it and runs
  * `meanwhile`, both under the index seqlock.
  */
-export function rehashIndex(store: Store): (meanwhile: () => void) => void {
+export function rehashIndex(store: Store): (temporary: () => void) => void {
   const c = store.control
   const base = 2 ** c[C_INDEX_LEVEL]!
   const fresh = new Int32Array(base)
@@ -137,7 +137,7 @@ export function rehashIndex(store: Store): (meanwhile: () => void) => void {
     while (fresh[slot] !== 0) slot = (slot + 1) & (base - 1)
     fresh[slot] = number + 1
   }
-  return (meanwhile) => {
+  return (temporary) => {
     Atomics.add(c, C_INDEX_SEQUENCE, 1)
     // If a resize was in progress, clear the old table too.
     const from = c[C_INDEX_OLD] === 0 ? base : 2 ** c[C_INDEX_OLD]!
@@ -146,7 +146,7 @@ export function rehashIndex(store: Store): (meanwhile: () => void) => void {
     store.index.set(fresh, base)
     c[C_INDEX_OLD] = 0
     c[C_INDEX_CURSOR] = 0
-    meanwhile()
+    temporary()
     Atomics.add(c, C_INDEX_SEQUENCE, 1)
   }
 }

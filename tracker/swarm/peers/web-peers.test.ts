@@ -73,7 +73,7 @@ class World {
     for (let i = 0; i < 2; i++) this.apply.apply(batchEntry((this.timeMs += 1000), []))
   }
 
-  agree(swarms: number, context: string): void {
+  assertMatchesModel(swarms: number, context: string): void {
     const a = new WebAnnouncer(this.store, 3, { id: MEMBERS[0]!, incarnation: this.lives[0]! })
     const record = new Int32Array(RING)
     for (let hash = 0; hash < swarms; hash++) {
@@ -104,7 +104,7 @@ function churn(seed: number, browsers: number, swarms: number, rounds: number): 
     w.batch(r, member, browsers, swarms, round > rounds * 0.7 ? 0.9 : 0.3)
     if (round % 40 !== 39) continue
     w.sweep()
-    w.agree(swarms, `seed ${seed} round ${round}`)
+    w.assertMatchesModel(swarms, `seed ${seed} round ${round}`)
   }
   return w
 }

@@ -66,7 +66,7 @@ export function putWeb(store: Store, k: number, words: Int32Array, at: number, o
   }
   const u = family.units
   const q = unit * family.stride
-  family.guard(unit, 1)
+  family.guardWords(unit, 1)
   u[q + family.keyLength] = store.control[C_BUCKET]!
   u[q + FIRST_BYTES] = words[at + 10]!
   u[q + OWNER_BITS] = (owners & store.control[C_LIVE_OWNERS]!) | owner
@@ -107,7 +107,7 @@ export function releaseOwner(
 }
 
 function setOwners(family: Family, unit: number, owners: number): void {
-  family.guard(unit, 1)
+  family.guardWords(unit, 1)
   family.units[unit * family.stride + OWNER_BITS] = owners
 }
 

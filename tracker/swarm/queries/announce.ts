@@ -198,10 +198,10 @@ export class Announcer {
   }
 
   private readPreviousCounts(): void {
-    const { before } = this.store
-    this.seeders = before[B_SEEDERS]!
-    this.leechers = before[B_LEECHERS]!
-    this.completed = before[B_COMPLETED]!
+    const { previousCounts } = this.store
+    this.seeders = previousCounts[B_SEEDERS]!
+    this.leechers = previousCounts[B_LEECHERS]!
+    this.completed = previousCounts[B_COMPLETED]!
   }
 
   /**

@@ -49,7 +49,7 @@ export class PeerSelector {
   }
 
   /** xorshift32 (Marsaglia). */
-  draw(): number {
+  drawRandom(): number {
     let r = this.random
     r ^= r << 13
     r ^= r >>> 17
@@ -63,7 +63,7 @@ export class PeerSelector {
    * and the seeder set at `at + 2`.
    */
   write(f: Family, set: Int32Array, at: number, want: number, out: Uint16Array, o: number): number {
-    const nextRandom = this.nextRandom === 0 ? this.draw() : this.nextRandom
+    const nextRandom = this.nextRandom === 0 ? this.drawRandom() : this.nextRandom
     this.nextRandom = 0
     const mine = this.ownSlot < 0 ? 0 : 1
     const inLeechers = this.seeder === this.ownSlotInOtherSet ? mine : 0
@@ -77,7 +77,7 @@ export class PeerSelector {
     const seeders = Math.min(s, want - leechers)
     if (out !== this.out) this.setOutput(out)
     this.bulkCopy = f.stride === 6 && !this.hidePrivate && this.tag === 0 && this.handles === null
-    const starts = this.draw()
+    const starts = this.drawRandom()
     let d = o
     if (leechers > 0) d = this.copyWindow(f, set[at]!, ofLeechers, leechers, nextRandom, starts & 0xffff, d)
     if (seeders > 0) d = this.copyWindow(f, set[at + 2]!, ofSeeders, seeders, nextRandom, starts >>> 16, d)

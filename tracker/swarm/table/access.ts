@@ -112,10 +112,10 @@ function entriesAfter(store: Store, list: AccessList, operation: AccessOperation
  * Rebuilds the table after the hash function has changed. `meanwhile` runs inside the same seqlock section
  * and activates the new function.
  */
-export function rehashAccessTable(store: Store, meanwhile: () => void): void {
+export function rehashAccessTable(store: Store, temporary: () => void): void {
   Atomics.add(store.control, SEQUENCE, 1)
   if (store.control[TAKEN] !== 0) rebuild(store, 0)
-  meanwhile()
+  temporary()
   Atomics.add(store.control, SEQUENCE, 1)
 }
 

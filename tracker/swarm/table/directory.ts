@@ -40,13 +40,13 @@ export class Directory {
   }
 
   free(offset: number, bits: number): void {
-    this.guard(offset, 1)
+    this.guardWords(offset, 1)
     const head = C_DIRECTORY_FREE + bits
     this.words[offset] = this.control[head]!
     this.control[head] = offset + 1
   }
 
-  guard(offset: number, count: number): void {
+  guardWords(offset: number, count: number): void {
     if (this.cow.active) this.cow.beforeWrite(this.buffer, offset * 4, (offset + count) * 4)
   }
 }

@@ -188,7 +188,7 @@ export class Family {
       if (unit < 0) return -1
     }
     set[at + 1] = (set[at + 1]! & ~SIZE_MASK) | (size + 1)
-    this.guard(unit, 1)
+    this.guardWords(unit, 1)
     const q = unit * this.stride
     for (let i = 0; i < this.keyLength; i++) this.units[q + i] = this.key[i]!
     this.control[this.used]!++
@@ -198,7 +198,7 @@ export class Family {
   /** Copies a unit and its details from another table of the same kind. */
   fill(unit: number, from: Family, source: number): void {
     const { stride } = this
-    this.guard(unit, 1)
+    this.guardWords(unit, 1)
     this.units.set(from.units.subarray(source * stride, (source + 1) * stride), unit * stride)
     if (this.details.length === 0) return
     const at = source * DETAIL_WORDS
@@ -249,12 +249,12 @@ export class Family {
     if (formOf(set[at + 1]!) <= WHOLE) return 0
     const { units, details, stride } = this
     const kept = new Uint16Array(size * stride)
-    const keptDetails = new Int32Array(details.length > 0 ? size * DETAIL_WORDS : 0)
+    const savedDetails = new Int32Array(details.length > 0 ? size * DETAIL_WORDS : 0)
     let n = 0
     this.each(set, at, (unit) => {
       kept.set(units.subarray(unit * stride, (unit + 1) * stride), n * stride)
       if (details.length > 0)
-        keptDetails.set(details.subarray(unit * DETAIL_WORDS, (unit + 1) * DETAIL_WORDS), n * DETAIL_WORDS)
+        savedDetails.set(details.subarray(unit * DETAIL_WORDS, (unit + 1) * DETAIL_WORDS), n * DETAIL_WORDS)
       n++
     })
     const now = Int32Array.of(set[at]!, set[at + 1]!)
@@ -269,7 +269,7 @@ export class Family {
       }
       units.set(kept.subarray(i * stride, (i + 1) * stride), unit * stride)
       if (details.length > 0)
-        details.set(keptDetails.subarray(i * DETAIL_WORDS, (i + 1) * DETAIL_WORDS), unit * DETAIL_WORDS)
+        details.set(savedDetails.subarray(i * DETAIL_WORDS, (i + 1) * DETAIL_WORDS), unit * DETAIL_WORDS)
     }
     set[at] = now[0]!
     set[at + 1] = now[1]!
@@ -305,7 +305,7 @@ export class Family {
     }
   }
 
-  guard(unit: number, count: number): void {
+  guardWords(unit: number, count: number): void {
     if (!this.cow.active) return
     this.cow.beforeWrite(this.unitBuffer, unit * this.stride * 2, (unit + count) * this.stride * 2)
     if (this.details.length > 0)
@@ -314,7 +314,7 @@ export class Family {
 
   private move(from: number, to: number, count: number): void {
     if (from === to || count === 0) return
-    this.guard(to, count)
+    this.guardWords(to, count)
     copyUnits(this.words, this.stride >> 1, from, to, count)
     if (this.details.length > 0) copyUnits(this.details, DETAIL_WORDS, from, to, count)
   }
@@ -363,7 +363,7 @@ export class Family {
     this.move(set[at]!, page * PAGE, size)
     this.pages.setLeaf(page, size, 0)
     this.pages.free(set[at]!, WHOLE)
-    this.directory.guard(offset, 1)
+    this.directory.guardWords(offset, 1)
     this.directory.words[offset] = page
     set[at] = offset
     set[at + 1] = size | (32 << 26)
@@ -393,7 +393,7 @@ export class Family {
     if (offset < 0) return false
     const d = this.directory.words
     const from = set[at]!
-    this.directory.guard(offset, 2 ** (depth + 1))
+    this.directory.guardWords(offset, 2 ** (depth + 1))
     for (let i = 0; i < 2 ** depth; i++) {
       d[offset + 2 * i] = d[from + i]!
       d[offset + 2 * i + 1] = d[from + i]!
@@ -422,7 +422,7 @@ export class Family {
     const span = 2 ** (depth - local)
     const first = Math.floor(slotOf(hash, depth) / span) * span + span / 2
     const root = set[at]!
-    this.directory.guard(root + first, span / 2)
+    this.directory.guardWords(root + first, span / 2)
     this.directory.words.fill(sibling, root + first, root + first + span / 2)
     return true
   }
@@ -445,7 +445,7 @@ export class Family {
     this.pages.setLeaf(page, a + b, local - 1)
     this.pages.freeLeaf(buddy)
     const first = (mine & ~1) * span
-    this.directory.guard(root + first, span * 2)
+    this.directory.guardWords(root + first, span * 2)
     this.directory.words.fill(page, root + first, root + first + span * 2)
   }
 

@@ -94,8 +94,8 @@ class World {
     for (let slot = 0; slot < base; slot++) {
       const entry = store.index[base + slot]!
       if (entry <= 0) continue
-      const home = store.hashOf(store.torrents, (entry - 1) * RECORD) & (base - 1)
-      const probes = ((slot - home) & (base - 1)) + 1
+      const homeSlot = store.hashOf(store.torrents, (entry - 1) * RECORD) & (base - 1)
+      const probes = ((slot - homeSlot) & (base - 1)) + 1
       max = Math.max(max, probes)
       sum += probes
       count++

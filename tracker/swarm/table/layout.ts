@@ -238,7 +238,7 @@ export type StoreBuffers = {
   /**
    * The previous counts of the swarm that is being written. Not part of the replicated table or of snapshots.
    */
-  readonly before: SharedArrayBuffer
+  readonly previousCounts: SharedArrayBuffer
 }
 
 /** Word offsets in `before`. */
@@ -351,6 +351,6 @@ export function allocate(limits: Limits, ordered: boolean): StoreBuffers {
     credentials: shared(MAX_CREDENTIALS * CREDENTIAL_WORDS * 4),
     accounts: shared((accountsFrom(accountHeads(limits)) + accountHeads(limits) * ACCOUNT_WORDS) * 4),
     networks: shared(MAX_DENIED_NETWORKS * NETWORK_WORDS * 4),
-    before: shared(3 * 4),
+    previousCounts: shared(3 * 4),
   }
 }

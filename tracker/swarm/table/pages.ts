@@ -57,7 +57,7 @@ export class Pages {
   }
 
   setLeaf(page: number, count: number, depth: number): void {
-    this.guard(page)
+    this.guardWords(page)
     this.words[page * PAGE_WORDS] = LEAF | (count << 8) | (depth << 16)
   }
 
@@ -90,7 +90,7 @@ export class Pages {
       this.words[w + 2] = slots === 64 ? -1 : slots > 32 ? (1 << (slots - 32)) - 1 : 0
       this.link(page, kind)
     }
-    this.guard(page)
+    this.guardWords(page)
     const w = page * PAGE_WORDS
     const half = this.words[w + 1] !== 0 ? 1 : 2
     const mask = this.words[w + half]!
@@ -103,7 +103,7 @@ export class Pages {
   /** Frees a block, and also its page if that becomes empty. */
   free(unit: number, kind: number): void {
     const page = Math.floor(unit / PAGE)
-    this.guard(page)
+    this.guardWords(page)
     const w = page * PAGE_WORDS
     const slot = (unit - page * PAGE) / CAP_OF[kind]!
     const wasFull = this.words[w + 1] === 0 && this.words[w + 2] === 0
@@ -123,7 +123,7 @@ export class Pages {
     const c = this.control
     const free = c[this.base + F_FREE]! - 1
     if (free >= 0) {
-      this.guard(free)
+      this.guardWords(free)
       c[this.base + F_FREE] = this.words[free * PAGE_WORDS + 3]!
       this.words[free * PAGE_WORDS + 3] = 0
       return free
@@ -131,12 +131,12 @@ export class Pages {
     const top = c[this.base + F_TOP]!
     if (top >= this.limit) return -1
     c[this.base + F_TOP] = top + 1
-    this.guard(top)
+    this.guardWords(top)
     return top
   }
 
   private freePage(page: number): void {
-    this.guard(page)
+    this.guardWords(page)
     const w = page * PAGE_WORDS
     this.words[w] = 0
     this.words[w + 1] = 0
@@ -152,7 +152,7 @@ export class Pages {
     this.words[page * PAGE_WORDS + 3] = next
     this.words[page * PAGE_WORDS + 4] = 0
     if (next > 0) {
-      this.guard(next - 1)
+      this.guardWords(next - 1)
       this.words[(next - 1) * PAGE_WORDS + 4] = page + 1
     }
     this.control[head] = page + 1
@@ -163,18 +163,18 @@ export class Pages {
     const next = this.words[w + 3]!
     const previous = this.words[w + 4]!
     if (previous > 0) {
-      this.guard(previous - 1)
+      this.guardWords(previous - 1)
       this.words[(previous - 1) * PAGE_WORDS + 3] = next
     } else this.control[this.base + F_PARTIAL + kind - 1] = next
     if (next > 0) {
-      this.guard(next - 1)
+      this.guardWords(next - 1)
       this.words[(next - 1) * PAGE_WORDS + 4] = previous
     }
     this.words[w + 3] = 0
     this.words[w + 4] = 0
   }
 
-  private guard(page: number): void {
+  private guardWords(page: number): void {
     if (this.cow.active) this.cow.beforeWrite(this.buffer, page * PAGE_WORDS * 4, (page + 1) * PAGE_WORDS * 4)
   }
 }

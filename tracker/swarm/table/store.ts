@@ -95,7 +95,7 @@ export class Store {
   declare readonly access: Int32Array<SharedArrayBuffer>
   declare readonly publications: Int32Array<SharedArrayBuffer>
   declare readonly credentials: Int32Array<SharedArrayBuffer>
-  declare readonly before: Int32Array<SharedArrayBuffer>
+  declare readonly previousCounts: Int32Array<SharedArrayBuffer>
   declare readonly cow: CopyOnWrite
   declare readonly hashing: Hashing
   declare readonly peers4: Family
@@ -114,7 +114,7 @@ export class Store {
     this.access = new Int32Array(buffers.access)
     this.publications = new Int32Array(buffers.publications)
     this.credentials = new Int32Array(buffers.credentials)
-    this.before = new Int32Array(buffers.before)
+    this.previousCounts = new Int32Array(buffers.previousCounts)
     this.cow = new CopyOnWrite(BUFFER_NAMES.map((name) => new Uint8Array(buffers[name])))
     this.hashing = new Hashing(this.control)
     const { limits } = buffers
@@ -280,10 +280,10 @@ export class Store {
    * time. Replica thread only.
    */
   savePreviousCounts(k: number): void {
-    const { before } = this
-    before[B_SEEDERS] = this.seeders(k)
-    before[B_LEECHERS] = this.leechers(k)
-    before[B_COMPLETED] = this.completed(k)
+    const { previousCounts } = this
+    previousCounts[B_SEEDERS] = this.seeders(k)
+    previousCounts[B_LEECHERS] = this.leechers(k)
+    previousCounts[B_COMPLETED] = this.completed(k)
   }
 
   get timeMs(): number {

@@ -388,7 +388,7 @@ export class HttpTracker {
     if (change === null) return
     if (change.timedOut || change.waiter.gone) {
       if (!change.timedOut) options.counts.gone++
-      pending.take(sequence)
+      pending.release(sequence)
       return
     }
     this.form = change.waiter.form
@@ -401,7 +401,7 @@ export class HttpTracker {
       options.counts.pendingUnknown++
       this.unavailable('tracker could not store this in time', 'unknown')
     }
-    pending.take(sequence)
+    pending.release(sequence)
     change.waiter.answer(this.status, this.body)
   }
 

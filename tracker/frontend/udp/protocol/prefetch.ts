@@ -1,4 +1,4 @@
-// Passes the announces that a UDP worker is about to process to the prefetcher (swarm/read-ahead.ts). They
+// Passes the announces that a UDP worker is about to process to the prefetcher (swarm/machine/prefetch.ts). They
 // are either received datagrams or committed changes. Announces that were not prefetched are processed
 // normally.
 
@@ -58,7 +58,7 @@ export class UdpPrefetcher {
   }
 
   private draw(slot: number): number {
-    const randomDraw = this.announcer.selector.draw()
+    const randomDraw = this.announcer.selector.drawRandom()
     this.randomDraws[slot & MASK] = randomDraw
     return randomDraw
   }

@@ -41,7 +41,7 @@ export class RequestQueue {
 
   /**
    * Removes the `n` oldest requests, which must be contiguous, except those whose slots are in
-   * kept[0..count), in order of arrival. Those stay at the front of the queue in the same order.
+   * retained[0..count), in order of arrival. Those stay at the front of the queue in the same order.
    */
   shiftExcept(n: number, retained: ArrayLike<number>, count: number): void {
     let to = n

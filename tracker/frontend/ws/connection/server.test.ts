@@ -90,7 +90,7 @@ test('accepts text and binary messages, and closes with 1009 on an oversized one
 })
 
 test('responds with 400 to a handshake without Sec-WebSocket-Key', async (t) => {
-  const w = new World()
+  const w = new Fixture()
   await w.open(t)
   const socket = connect((w.server.address() as AddressInfo).port, '127.0.0.1')
   socket.write('GET /announce HTTP/1.1\r\nHost: t\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n')

@@ -27,7 +27,7 @@ const of = (clusterId: string): ProbeResult => ({ kind: 'member', clusterId })
 
 const step = (
   name: string,
-  answers: Record<string, ProbeResult>,
+  probeResults: Record<string, ProbeResult>,
   initialMembers = ['r0', 'r1', 'r2'],
   more: { identity?: Identity; joinOnly?: boolean } = {},
 ): string => {
@@ -37,7 +37,7 @@ const step = (
     initialMembers,
     joinOnly: more.joinOnly ?? false,
     level: 2,
-    probeResults: new Map(Object.entries(answers)),
+    probeResults: new Map(Object.entries(probeResults)),
   })
   if (s.kind === 'create') return `create ${s.members.join(' ')}`
   if (s.kind === 'join') return `join ${s.clusterId} through ${s.contact}`
@@ -90,18 +90,18 @@ test('the creator distributes the record and starts once all members have it', (
   const initialMembers = ['r0', 'r1', 'r2'].map((name, i) => ({ name, id: i + 5 }))
   const forming: Identity = { ...identity, initialMembers, phase: 'forming' }
   const has: ProbeResult = { kind: 'forming', clusterId: 'c1' }
-  const next = (name: string, answers: Record<string, ProbeResult>): ReturnType<typeof nextBootstrapStep> =>
+  const next = (name: string, probeResults: Record<string, ProbeResult>): ReturnType<typeof nextBootstrapStep> =>
     nextBootstrapStep({
       identity: { ...forming, name },
       name,
       initialMembers: ['r0', 'r1', 'r2'],
       joinOnly: false,
       level: 2,
-      probeResults: new Map(Object.entries(answers)),
+      probeResults: new Map(Object.entries(probeResults)),
     })
-  const handed = next('r0', { r1: EMPTY, r2: SILENT })
-  assert.ok(handed.kind === 'propose')
-  assert.deepEqual([handed.to, /no response from r2$/.test(handed.reason)], [['r1'], true])
+  const received = next('r0', { r1: EMPTY, r2: SILENT })
+  assert.ok(received.kind === 'propose')
+  assert.deepEqual([received.to, /no response from r2$/.test(received.reason)], [['r1'], true])
   assert.equal(next('r0', { r1: has, r2: has }).kind, 'start')
   assert.equal(next('r0', { r1: has, r2: { kind: 'forming', clusterId: 'older' } }).kind, 'propose')
   assert.equal(next('r1', { r0: has, r2: has }).kind, 'wait')

@@ -14,7 +14,7 @@
 // member with a new ID.
 
 import type { Member } from '../../directory/directory.ts'
-import { MAX_VOTERS, oddUpTo } from '../../directory/voters.ts'
+import { MAX_VOTERS, largestOddUpTo } from '../../directory/voters.ts'
 
 /**
  * A replica's identity, stored in the log's identity record. Its IDs and name are fixed once it is a member.
@@ -110,8 +110,8 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
   if (identity !== null) return stepWithIdentity(input, identity)
   if (initialMembers.length > 0 && !initialMembers.includes(name))
     return fail(`--initial-members does not include this replica ("${name}")`)
-  const clusters = [...probeResults].flatMap(([who, a]) =>
-    a.kind === 'member' ? [{ who, id: a.clusterId }] : [],
+  const clusters = [...probeResults].flatMap(([peerName, a]) =>
+    a.kind === 'member' ? [{ who: peerName, id: a.clusterId }] : [],
   )
   const first = clusters[0]
   if (first !== undefined) {
@@ -122,13 +122,13 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
       )
     return { kind: 'join', clusterId: first.id, contact: first.who }
   }
-  const wrongKey = [...probeResults].filter(([, a]) => a.kind === 'wrong key').map(([who]) => `"${who}"`)
+  const wrongKey = [...probeResults].filter(([, a]) => a.kind === 'wrong key').map(([peerName]) => `"${peerName}"`)
   if (wrongKey.length > 0)
     return wait(
       `${wrongKey.join(', ')}: different network key. All replicas need the same --network-key-file`,
     )
-  const certificateErrors = [...probeResults].flatMap(([who, a]) =>
-    a.kind === 'certificate' ? [`"${who}": ${a.reason}`] : [],
+  const certificateErrors = [...probeResults].flatMap(([peerName, a]) =>
+    a.kind === 'certificate' ? [`"${peerName}": ${a.reason}`] : [],
   )
   if (certificateErrors.length > 0) return wait(certificateErrors.join('; '))
   if (input.joinOnly) return wait('no cluster member has responded yet')
@@ -162,15 +162,15 @@ const maxClusterVersionOf = (a: ProbeResult | undefined): number => (a?.kind ===
  * Returns an error if a replica has an unexpected name or member list, or null. Different lists could create
  * two clusters.
  */
-const findMismatch = (who: string, mine: readonly string[], a: ProbeResult | undefined): string | null => {
+const findMismatch = (peerName: string, mine: readonly string[], a: ProbeResult | undefined): string | null => {
   if (a === undefined || (a.kind !== 'empty' && a.kind !== 'forming')) return null
-  if (a.name !== undefined && a.name !== who)
-    return `the replica at the address of "${who}" is named "${a.name}": correct --initial-members or --name`
+  if (a.name !== undefined && a.name !== peerName)
+    return `the replica at the address of "${peerName}" is named "${a.name}": correct --initial-members or --name`
   if (a.initialMembers === undefined) return null
   const theirs = [...a.initialMembers].sort().join(', ')
   if (theirs === [...mine].sort().join(', ')) return null
   return (
-    `"${who}" was started with different --initial-members (${theirs || 'none'}) than this replica ` +
+    `"${peerName}" was started with different --initial-members (${theirs || 'none'}) than this replica ` +
     `(${[...mine].sort().join(', ')}): all replicas need the same list`
   )
 }
@@ -271,7 +271,7 @@ export const assignInitialMembers = (
   addressOf: (name: string) => string | undefined,
   idOf: () => number,
 ): InitialMember[] => {
-  const voters = oddUpTo(Math.min(names.length, MAX_VOTERS))
+  const voters = largestOddUpTo(Math.min(names.length, MAX_VOTERS))
   return [...names].sort().map((name, i) => {
     const address = addressOf(name)
     return {

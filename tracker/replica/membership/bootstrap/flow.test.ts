@@ -32,7 +32,7 @@ type Replica = {
   log: LogStore | null
   createBootstrapRecord: Bootstrap | null
   life: number
-  born: Identity | null
+  identity: Identity | null
   refused: string
   statusMessages: string[]
   settled: Promise<void>
@@ -72,7 +72,7 @@ class TestCluster {
       log: null,
       createBootstrapRecord: null,
       life: 0,
-      born: null,
+      identity: null,
       refused: '',
       statusMessages: [],
       settled: Promise.resolve(),
@@ -85,7 +85,7 @@ class TestCluster {
   async start(name: string): Promise<void> {
     const r = this.replicas.get(name)!
     const life = ++r.life
-    r.born = null
+    r.identity = null
     r.refused = ''
     const log = await Promise.race([openLog(r.disk, OPTIONS), r.killed.promise])
     if (log === null) return
@@ -140,7 +140,7 @@ class TestCluster {
     })
     r.settled = r.createBootstrapRecord.run().then(
       (identity) => {
-        if (isAlive()) r.born = identity
+        if (isAlive()) r.identity = identity
       },
       (error: Error) => {
         if (!isAlive()) return
@@ -182,7 +182,7 @@ class TestCluster {
         const { identityResponse } = this.crash
         if (this.replicas.get(identityResponse)!.createBootstrapRecord === null) await this.start(identityResponse)
       }
-      if ([...this.replicas.values()].every((r) => r.born !== null || r.refused !== '')) return true
+      if ([...this.replicas.values()].every((r) => r.identity !== null || r.refused !== '')) return true
     }
     return false
   }
@@ -198,14 +198,14 @@ class TestCluster {
 const THREE = ['r0', 'r1', 'r2']
 
 const assertOneCluster = (cluster: TestCluster): void => {
-  const born = [...cluster.replicas.values()].map((r) => r.born!)
-  assert.equal(new Set(born.map((i) => i.clusterId)).size, 1)
-  assert.equal(new Set(born.map((i) => i.memberId)).size, born.length)
-  for (const i of born) {
+  const identity = [...cluster.replicas.values()].map((r) => r.identity!)
+  assert.equal(new Set(identity.map((i) => i.clusterId)).size, 1)
+  assert.equal(new Set(identity.map((i) => i.memberId)).size, identity.length)
+  for (const i of identity) {
     assert.equal(i.phase, undefined)
-    assert.deepEqual(i.initialMembers, born[0]!.initialMembers)
+    assert.deepEqual(i.initialMembers, identity[0]!.initialMembers)
     assert.equal(i.initialMembers.find((m) => m.name === i.name)!.id, i.memberId)
-    assert.deepEqual(i.birth, born[0]!.birth)
+    assert.deepEqual(i.birth, identity[0]!.birth)
   }
 }
 
@@ -214,12 +214,12 @@ test('three empty replicas bootstrap one cluster with identical initial logs', a
   for (const name of THREE) await cluster.start(name)
   assert.ok(await cluster.settle())
   assertOneCluster(cluster)
-  const ids = cluster.replicas.get('r0')!.born!.initialMembers.map((m) => m.id)
+  const ids = cluster.replicas.get('r0')!.identity!.initialMembers.map((m) => m.id)
   for (const r of cluster.replicas.values()) {
     assert.deepEqual(r.log!.snapshot?.confState.voters, ids)
     assert.deepEqual(r.log!.hardState, { term: 1, vote: 0, commit: 1 })
     assert.deepEqual(
-      firstDirectory(r.born!)
+      firstDirectory(r.identity!)
         .members.map((m) => m.address)
         .sort(),
       ['r0:1', 'r1:1', 'r2:1'],
@@ -232,7 +232,7 @@ test('four initial members become three voters and a learner; a single replica b
   for (const name of cluster.names) await cluster.start(name)
   assert.ok(await cluster.settle())
   const { confState } = cluster.replicas.get('r3')!.log!.snapshot!
-  const id = (name: string): number => cluster.replicas.get(name)!.born!.memberId
+  const id = (name: string): number => cluster.replicas.get(name)!.identity!.memberId
   assert.deepEqual(confState.voters, ['r0', 'r1', 'r2'].map(id))
   assert.deepEqual(confState.learners, [id('r3')])
   const alone = new TestCluster([])
@@ -240,7 +240,7 @@ test('four initial members become three voters and a learner; a single replica b
   await alone.start('r9')
   assert.ok(await alone.settle())
   assert.deepEqual(alone.replicas.get('r9')!.log!.snapshot?.confState.voters, [
-    alone.replicas.get('r9')!.born!.memberId,
+    alone.replicas.get('r9')!.identity!.memberId,
   ])
 })
 
@@ -294,9 +294,9 @@ test('losing a disk before any step never creates two viable clusters', async ()
       assert.ok([...started.values()].filter((s) => s.size > 1).length <= 1, `${identityResponse} at ${at}`)
       // An ID that may have voted is not reused for an empty disk.
       const lost = cluster.replicas.get(identityResponse)!
-      const others = [...cluster.replicas.values()].filter((r) => r !== lost && r.born !== null)
-      if (lost.born !== null && others.length === 2 && lost.born.initialMembers.length > 0)
-        assert.equal(lost.born.clusterId, others[0]!.born!.clusterId)
+      const others = [...cluster.replicas.values()].filter((r) => r !== lost && r.identity !== null)
+      if (lost.identity !== null && others.length === 2 && lost.identity.initialMembers.length > 0)
+        assert.equal(lost.identity.clusterId, others[0]!.identity!.clusterId)
       const crashed = cluster.crashed
       cluster.stop()
       if (crashed === null) break
@@ -324,7 +324,7 @@ test('a different member list, a wrong key or too little memory blocks bootstrap
   for (const name of THREE) await small.start(name)
   assert.equal(await small.settle(30), false)
   assert.match(small.replicas.get('r0')!.statusMessages.join('\n'), /"r2": too little memory/)
-  assert.equal(small.replicas.get('r0')!.born, null)
+  assert.equal(small.replicas.get('r0')!.identity, null)
   small.stop()
 })
 
@@ -334,9 +334,9 @@ test('a cluster bootstraps at the highest version that all initial members suppo
     cluster.supportedVersion = (name) => (name === 'r1' ? oldest : 2)
     for (const name of THREE) await cluster.start(name)
     assert.equal(await cluster.settle(30), true)
-    for (const { born } of cluster.replicas.values()) {
-      assert.equal((born!.birth as { maxClusterVersion: number }).maxClusterVersion, oldest)
-      assert.equal(born!.version, oldest, 'an older release rejects the data directory of a newer cluster')
+    for (const { identity } of cluster.replicas.values()) {
+      assert.equal((identity!.birth as { maxClusterVersion: number }).maxClusterVersion, oldest)
+      assert.equal(identity!.version, oldest, 'an older release rejects the data directory of a newer cluster')
     }
     cluster.stop()
   }
@@ -374,7 +374,7 @@ test('a joining replica persists its identity first and is redirected to the lea
   cluster.add('r5')
   await cluster.start('r5')
   assert.ok(await cluster.settle())
-  const identity = cluster.replicas.get('r5')!.born!
+  const identity = cluster.replicas.get('r5')!.identity!
   assert.deepEqual(state.joined, [identity.memberId])
   assert.deepEqual([identity.clusterId, identity.birth, identity.initialMembers], ['abc', { room: 3 }, []])
   assert.deepEqual(
@@ -397,7 +397,7 @@ test('a joining replica that crashes before any step retries with the same ID', 
     await cluster.start('r5')
     assert.ok(await cluster.settle(), `step ${at}`)
     assert.equal(new Set(state.joined).size, 1)
-    assert.equal(state.joined[0], cluster.replicas.get('r5')!.born!.memberId)
+    assert.equal(state.joined[0], cluster.replicas.get('r5')!.identity!.memberId)
     if (cluster.crashed === null) break
   }
 })
@@ -407,7 +407,7 @@ test('an initial member with an empty disk joins the existing cluster as a new m
   fakeRunningCluster(cluster)
   await cluster.start('r5')
   for (let i = 0; i < 40; i++) await new Promise((resolve) => setImmediate(resolve))
-  assert.equal(cluster.replicas.get('r5')!.born?.clusterId, 'abc')
+  assert.equal(cluster.replicas.get('r5')!.identity?.clusterId, 'abc')
   cluster.stop()
 })
 

@@ -92,7 +92,7 @@ export class BootstrapStopped extends Error {
 }
 
 export class Bootstrap {
-  private readonly o: BootstrapOptions
+  private readonly options: BootstrapOptions
   private identity: Identity | null
   private lastStatus = ''
   private stopped = false
@@ -104,7 +104,7 @@ export class Bootstrap {
   private writing: Promise<unknown> = Promise.resolve()
 
   constructor(options: BootstrapOptions) {
-    this.o = options
+    this.options = options
     const { identity } = options.log
     const known = identity === null ? null : decodeIdentity(identity, options.maxClusterVersion)
     this.restoreInterrupted = known?.phase === 'restoring' && (options.restore ?? null) !== null
@@ -116,9 +116,9 @@ export class Bootstrap {
    * to repeat after a crash.
    */
   async run(): Promise<Identity> {
-    const load = this.o.restore ?? null
-    if (load !== null && this.identity !== null)
-      this.report(`ignoring --restore-from ${load.file}: this data directory already belongs to a cluster`)
+    const restore = this.options.restore ?? null
+    if (restore !== null && this.identity !== null)
+      this.report(`ignoring --restore-from ${restore.file}: this data directory already belongs to a cluster`)
     for (;;) {
       if (this.stopped) throw new BootstrapStopped('the replica was stopped before it became a member')
       const step = nextBootstrapStep(await this.gatherInput())
@@ -128,24 +128,24 @@ export class Bootstrap {
         await this.write((now) => (now?.clusterId === step.identity.clusterId ? step.identity : now))
         continue
       }
-      if (step.kind === 'create' && load !== null) {
-        if (step.level < this.o.maxClusterVersion)
+      if (step.kind === 'create' && restore !== null) {
+        if (step.level < this.options.maxClusterVersion)
           throw new BootstrapError(
-            `--restore-from ${load.file}: an initial member runs an older version, which cannot read the backup`,
+            `--restore-from ${restore.file}: an initial member runs an older version, which cannot read the backup`,
           )
-        this.identity = await load.begin()
+        this.identity = await restore.begin()
         continue
       }
       if (step.kind === 'create') {
         await this.create(step.members, step.level)
         continue
       }
-      if (step.kind === 'join' && load !== null) this.skipRestore(load)
+      if (step.kind === 'join' && restore !== null) this.skipRestore(restore)
       if (step.kind === 'join' && (await this.prepareJoin(step.contact))) continue
       if (step.kind === 'request-join' && (await this.requestJoin(step.identity))) continue
       if (step.kind === 'propose') await this.sendProposal(step.to, step.reason)
       if (step.kind === 'wait') this.report(step.reason)
-      await this.o.pause(ROUND_MS)
+      await this.options.pause(ROUND_MS)
     }
   }
 
@@ -178,9 +178,9 @@ export class Bootstrap {
   private async reply(query: MembershipQuery | null): Promise<MembershipResponse> {
     if (query === null) return { is: 'refused', sentence: 'the membership request is malformed or from an unsupported version', final: true }
     if (query.ask === 'pledge') {
-      const incompatibility = this.o.checkCompatibility(query.pledge.birth)
+      const incompatibility = this.options.checkCompatibility(query.pledge.birth)
       if (incompatibility !== null)
-        return { is: 'refused', sentence: `"${this.o.name}": ${incompatibility}`, final: true }
+        return { is: 'refused', sentence: `"${this.options.name}": ${incompatibility}`, final: true }
       let rejection = ''
       // Acknowledge the record only after it is on disk.
       await this.write((now) => {
@@ -190,35 +190,35 @@ export class Bootstrap {
       })
       if (rejection !== '') return { is: 'refused', sentence: rejection, final: false }
     } else if (query.ask !== 'who')
-      return { is: 'later', sentence: `"${this.o.name}" is not a cluster member yet` }
+      return { is: 'later', sentence: `"${this.options.name}" is not a cluster member yet` }
     return this.identityResponse()
   }
 
   private identityResponse(): MembershipResponse {
-    const { name } = this.o
+    const { name } = this.options
     const now = this.identity
     if (now === null || now.phase === 'joining')
-      return { is: 'empty', name, initialMembers: this.names(), level: this.o.maxClusterVersion }
+      return { is: 'empty', name, initialMembers: this.names(), level: this.options.maxClusterVersion }
     const { clusterId, memberId: id } = now
     if (now.phase === undefined) return { is: 'member', name, clusterId, id }
     return { is: 'forming', name, clusterId, initialMembers: now.initialMembers.map((m) => m.name) }
   }
 
   private seedAddresses(): readonly string[] | null {
-    return this.o.seedAddresses?.() ?? null
+    return this.options.seedAddresses?.() ?? null
   }
 
   private names(): string[] {
-    return this.o.initialMembers.map((m) => m.name)
+    return this.options.initialMembers.map((m) => m.name)
   }
 
   private localInput(identity: Identity | null): Omit<BootstrapInput, 'probeResults'> {
     return {
-      level: this.o.maxClusterVersion,
+      level: this.options.maxClusterVersion,
       identity,
-      name: this.o.name,
+      name: this.options.name,
       initialMembers: this.names(),
-      joinOnly: this.o.join !== null || (this.o.initialMembers.length === 0 && this.seedAddresses() !== null),
+      joinOnly: this.options.join !== null || (this.options.initialMembers.length === 0 && this.seedAddresses() !== null),
     }
   }
 
@@ -226,13 +226,13 @@ export class Bootstrap {
     await this.writing
     const targets = new Map<string, string>()
     if (this.identity === null) {
-      for (const m of this.o.initialMembers) if (m.name !== this.o.name) targets.set(m.name, m.address)
-      const named = new Set(this.o.initialMembers.map((m) => m.address))
-      for (const address of [...(this.o.join ?? []), ...(this.seedAddresses() ?? [])])
-        if (address !== this.o.address && !named.has(address)) targets.set(address, address)
+      for (const m of this.options.initialMembers) if (m.name !== this.options.name) targets.set(m.name, m.address)
+      const named = new Set(this.options.initialMembers.map((m) => m.address))
+      for (const address of [...(this.options.join ?? []), ...(this.seedAddresses() ?? [])])
+        if (address !== this.options.address && !named.has(address)) targets.set(address, address)
     } else if (this.identity.phase === 'forming')
       for (const m of this.identity.initialMembers)
-        if (m.name !== this.o.name && m.address !== undefined) targets.set(m.name, m.address)
+        if (m.name !== this.options.name && m.address !== undefined) targets.set(m.name, m.address)
     const responses = new Map<string, ProbeResult>()
     await Promise.all(
       [...targets].map(async ([name, address]) => void responses.set(name, await this.query(address))),
@@ -255,7 +255,7 @@ export class Bootstrap {
     query: MembershipQuery,
   ): Promise<MembershipResponse | { silent: ProbeResult }> {
     try {
-      const response = decodeMembershipResponse(await this.o.query(address, encodeMembershipQuery(query)))
+      const response = decodeMembershipResponse(await this.options.query(address, encodeMembershipQuery(query)))
       return response ?? { silent: { kind: 'silent', reason: 'malformed response' } }
     } catch (error) {
       const { wrongKey, certificate } = error as { wrongKey?: unknown; certificate?: unknown }
@@ -266,24 +266,24 @@ export class Bootstrap {
   }
 
   private memberId(): number {
-    return memberIdOf(this.o.randomWord(), this.o.randomWord())
+    return memberIdOf(this.options.randomWord(), this.options.randomWord())
   }
 
   private async create(members: readonly string[], clusterVersion: number): Promise<void> {
-    const { o } = this
-    const hex = (): string => (o.randomWord() >>> 0).toString(16).padStart(8, '0')
+    const { options } = this
+    const hex = (): string => (options.randomWord() >>> 0).toString(16).padStart(8, '0')
     const clusterId = hex() + hex() + hex() + hex()
     const address = (name: string): string | undefined =>
-      name === o.name && o.address !== '' ? o.address : o.initialMembers.find((m) => m.name === name)?.address
+      name === options.name && options.address !== '' ? options.address : options.initialMembers.find((m) => m.name === name)?.address
     const initialMembers = assignInitialMembers(members, address, () => this.memberId())
-    const me = initialMembers.find((m) => m.name === o.name)!
+    const me = initialMembers.find((m) => m.name === options.name)!
     const identity: Identity = {
       version: clusterVersion,
       clusterId,
       memberId: me.id,
-      name: o.name,
+      name: options.name,
       initialMembers,
-      birth: o.createBootstrapRecord(clusterId, clusterVersion),
+      birth: options.createBootstrapRecord(clusterId, clusterVersion),
       ...(initialMembers.length > 1 ? { phase: 'forming' } : {}),
     }
     // A record received from another replica in the meantime takes precedence.
@@ -311,9 +311,9 @@ export class Bootstrap {
    * continue without a pause.
    */
   private async prepareJoin(contact: string): Promise<boolean> {
-    const { o } = this
-    if (o.address === '') throw new BootstrapError('cannot join a cluster without an address that the other replicas can reach')
-    const address = o.initialMembers.find((m) => m.name === contact)?.address ?? contact
+    const { options } = this
+    if (options.address === '') throw new BootstrapError('cannot join a cluster without an address that the other replicas can reach')
+    const address = options.initialMembers.find((m) => m.name === contact)?.address ?? contact
     const who = await this.query(address)
     if (who.kind !== 'member') return false
     const response = await this.request(address, { ask: 'record', clusterId: who.clusterId })
@@ -321,14 +321,14 @@ export class Bootstrap {
       this.report('sentence' in response ? response.sentence : `"${contact}" stopped responding`)
       return false
     }
-    const incompatibility = o.checkCompatibility(response.birth)
+    const incompatibility = options.checkCompatibility(response.birth)
     if (incompatibility !== null) throw new BootstrapError(incompatibility)
     const { clusterId, birth: bootstrapRecord, members } = response
     const identity: Identity = {
       version: 1,
       clusterId,
       memberId: this.memberId(),
-      name: o.name,
+      name: options.name,
       initialMembers: [],
       birth: bootstrapRecord,
       phase: 'joining',
@@ -340,10 +340,10 @@ export class Bootstrap {
 
   /** Requests to join, following redirects to the leader. Returns true on success. */
   private async requestJoin(identity: Identity): Promise<boolean> {
-    const { o } = this
+    const { options } = this
     const { clusterId, memberId: id, name } = identity
-    const { address: own, learner, maxClusterVersion: clusterVersion } = o
-    const numberField = o.number === undefined ? {} : { number: o.number }
+    const { address: own, learner, maxClusterVersion: clusterVersion } = options
+    const numberField = options.number === undefined ? {} : { number: options.number }
     const query: MembershipQuery = {
       ask: 'join',
       clusterId,
@@ -355,13 +355,13 @@ export class Bootstrap {
       ...numberField,
     }
     const addresses = [
-      ...(o.join ?? []),
+      ...(options.join ?? []),
       ...(this.seedAddresses() ?? []),
-      ...o.initialMembers.filter((m) => m.name !== name).map((m) => m.address),
+      ...options.initialMembers.filter((m) => m.name !== name).map((m) => m.address),
       ...(identity.known ?? []).map((m) => m.address),
     ]
     let message = 'no cluster member is responding'
-    for (const address of new Set(addresses.filter((a) => a !== '' && a !== o.address))) {
+    for (const address of new Set(addresses.filter((a) => a !== '' && a !== options.address))) {
       const response = await this.followRedirects(address, query)
       if ('silent' in response || !('sentence' in response)) continue
       message = response.sentence
@@ -388,9 +388,9 @@ export class Bootstrap {
   }
 
   private async initializeLog(identity: Identity): Promise<Identity> {
-    const incompatibility = this.o.checkCompatibility(identity.birth)
+    const incompatibility = this.options.checkCompatibility(identity.birth)
     if (incompatibility !== null) throw new BootstrapError(incompatibility)
-    await initLogForIdentity(this.o.log, identity)
+    await initLogForIdentity(this.options.log, identity)
     return identity
   }
 
@@ -398,7 +398,7 @@ export class Bootstrap {
     const done = this.writing.then(async () => {
       const next = change(this.identity)
       if (next === null || next === this.identity) return
-      await this.o.log.setIdentity(encodeIdentity(next))
+      await this.options.log.setIdentity(encodeIdentity(next))
       this.identity = next
     })
     this.writing = done.catch(() => {})
@@ -406,7 +406,7 @@ export class Bootstrap {
   }
 
   private report(message: string): void {
-    if (message !== this.lastStatus) this.o.onStatus(message)
+    if (message !== this.lastStatus) this.options.onStatus(message)
     this.lastStatus = message
   }
 }

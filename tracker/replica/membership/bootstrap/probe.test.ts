@@ -40,13 +40,13 @@ test('distinguishes members, empty replicas, unreachable ones and those with ano
 
 test('other queries are passed to the receiver, with size limit and timeout', () =>
   withMembers([{}], async (a) => {
-    a!.answer = async (q) => Buffer.concat([Buffer.from('re: '), q])
+    a!.response = async (q) => Buffer.concat([Buffer.from('re: '), q])
     const large = new Uint8Array(60_000).fill(65)
     assert.equal((await queryReplica(a!.address, large, by(KEY))).length, 60_004)
     await assert.rejects(queryReplica(a!.address, new Uint8Array(70_000), by(KEY)), RangeError)
-    a!.answer = () => Promise.reject(new Error('no'))
+    a!.response = () => Promise.reject(new Error('no'))
     await assert.rejects(queryReplica(a!.address, large, by(KEY)), ReplicaQueryFailed)
-    a!.answer = () => new Promise(() => {})
+    a!.response = () => new Promise(() => {})
     await assert.rejects(
       queryReplica(a!.address, large, { ...by(KEY), timeoutMs: 20 }),
       /no response within 20 ms/,

@@ -69,7 +69,7 @@ export type RingFeedOptions = {
 }
 
 export class RingFeed implements Feed<PendingRingBatch> {
-  private readonly o: RingFeedOptions
+  private readonly options: RingFeedOptions
   private readonly producers: readonly Producer[]
   private readonly writer = new BatchWriter(MAX_BATCH_BYTES)
   private readonly refreshBuffer = new Int32Array(MAX_REFRESHES_PER_PRODUCER)
@@ -91,7 +91,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   unknown = 0
 
   constructor(options: RingFeedOptions) {
-    this.o = options
+    this.options = options
     this.producers = options.producers.map((p) => ({
       changes: new ChangeRing(p.changes),
       refreshes: new WordRing(p.refreshes),
@@ -108,7 +108,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 
   get relaxed(): boolean {
-    return this.o.relaxed
+    return this.options.relaxed
   }
 
   /** True if no changes or refreshes are queued or in flight. */
@@ -146,7 +146,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   next(number: number, nowMs: number): FeedBatch<PendingRingBatch> | null {
     const { writer, producers } = this
     const parts: Part[] = []
-    writer.begin(this.o.member, this.o.incarnation, number)
+    writer.begin(this.options.member, this.options.incarnation, number)
     // Add refreshes first: they are small, and draining removes them from the ring, so they must fit.
     producers.forEach(({ refreshes }, producer) => {
       const taken = refreshes.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_PRODUCER)
@@ -174,9 +174,9 @@ export class RingFeed implements Feed<PendingRingBatch> {
     this.lastMs = nowMs
     this.refreshDueMs = Number.POSITIVE_INFINITY
     if (writer.empty) return null
-    const content = { parts, sinceMs, reported: this.o.relaxed }
+    const content = { parts, sinceMs, reported: this.options.relaxed }
     this.pending.push(content)
-    if (this.o.relaxed) {
+    if (this.options.relaxed) {
       this.push(content, APPLIED)
       this.publishOutcomes()
     }
@@ -184,7 +184,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 
   private consume(p: Producer, count: number): void {
-    p.changes.take(count)
+    p.changes.consume(count)
     while (p.marks[0] !== undefined && ((p.marks[0].tail - p.changes.head) | 0) <= 0) p.marks.shift()
   }
 
@@ -192,19 +192,19 @@ export class RingFeed implements Feed<PendingRingBatch> {
    * Called when the state machine has applied one producer's part of a batch. The next `tell` publishes the
    * outcome.
    */
-  part(member: number, incarnation: number, producer: number, first: number, count: number): void {
-    if (member !== this.o.member || incarnation !== this.o.incarnation) return
+  onPartApplied(member: number, incarnation: number, producer: number, first: number, count: number): void {
+    if (member !== this.options.member || incarnation !== this.options.incarnation) return
     // Batches are applied in order, so this part belongs to the oldest pending batch.
     if (this.pending[0]?.reported === false) this.queueOutcome(producer, first, count, APPLIED)
   }
 
   /** Called when the state machine has applied a whole batch. */
-  batch(member: number, incarnation: number): void {
-    if (member !== this.o.member || incarnation !== this.o.incarnation) return
+  onBatchApplied(member: number, incarnation: number): void {
+    if (member !== this.options.member || incarnation !== this.options.incarnation) return
     const content = this.pending.shift()
     if (content === undefined || content.parts.length === 0) return
     this.committedBatches++
-    this.commitLatencySumMs += this.o.now() - content.sinceMs
+    this.commitLatencySumMs += this.options.now() - content.sinceMs
   }
 
   reportOutcome(content: PendingRingBatch, outcome: 'applied' | 'refused' | 'unknown'): void {
@@ -265,7 +265,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 
   bootstrapEntry(): Uint8Array | null {
-    return this.o.pendingBootstrapEntry()
+    return this.options.pendingBootstrapEntry()
   }
 
   isValidSection(section: Uint8Array, member: number, incarnation: number, number: number): boolean {
@@ -273,11 +273,11 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 
   timeMs(): number {
-    return this.o.timeMs()
+    return this.options.timeMs()
   }
 
   lastBatch(member: number): { incarnation: number; number: number } {
-    return this.o.lastBatch(member)
+    return this.options.lastBatch(member)
   }
 
   private push(content: PendingRingBatch, outcome: Outcome): number {

@@ -11,7 +11,7 @@ import type { Limits } from '../../../swarm/table/layout.ts'
 import type { LogStore } from '../../log/log.ts'
 import { memberIdOf } from '../../membership/bootstrap/decide.ts'
 import { BootstrapError, type RestoreStep } from '../../membership/bootstrap/flow.ts'
-import { checkExport, readFilePieces, restoreBackup } from '../../snapshot/backup-file.ts'
+import { verifyBackupFile, readFilePieces, restoreBackup } from '../../snapshot/backup-file.ts'
 import type { ReplicaOptions } from '../common/messages.ts'
 
 /**
@@ -26,7 +26,7 @@ export function createRestoreStep(
 ): RestoreStep {
   const pieces = () => readFilePieces(file)
   const begin: RestoreStep['begin'] = async () => {
-    const header = await checkExport(pieces()).catch((error: unknown) => {
+    const header = await verifyBackupFile(pieces()).catch((error: unknown) => {
       throw new BootstrapError(`--restore-from ${file}: ${describeFileError(error)}`)
     })
     const tooLarge = capacityError((header.birth as BootstrapRecord).limits)

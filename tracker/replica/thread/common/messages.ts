@@ -146,7 +146,7 @@ export type MemberStatus = {
 }
 
 /** A cluster event with its wall-clock time and the name and number of the member that it concerns. */
-export type TimelineEvent = Omit<ClusterEvent, 'atMs'> & {
+export type DisplayEvent = Omit<ClusterEvent, 'atMs'> & {
   readonly at: string
   readonly name: string
   /** Number of the member that the event concerns, as in MemberStatus. */
@@ -215,7 +215,7 @@ export type ReplicaStatus = {
   /**
    * Number of loop iterations that did work. `syncs` counts log writes, and `syncMs` holds their durations.
    */
-  readonly cycles: number
+  readonly busyIterations: number
   readonly syncs: number
   readonly syncMs: Histogram
   /**
@@ -312,7 +312,7 @@ export type ReplicaResponses = {
   /** 'early' means that the cluster version does not support publications yet. */
   readonly publish: PublishOutcome | 'early'
   readonly members: MembershipReply
-  readonly events: readonly TimelineEvent[]
+  readonly events: readonly DisplayEvent[]
   readonly note: undefined
   readonly fault: boolean
   readonly localFault: boolean

@@ -141,7 +141,7 @@ export class Network {
   }
 
   /** Attaches the member, which receives all network events from now on. */
-  serve(clusterId: string, id: number, incarnationInfo: IncarnationInfo, handler: NetworkHandler): void {
+  attach(clusterId: string, id: number, incarnationInfo: IncarnationInfo, handler: NetworkHandler): void {
     this.handler = handler
     this.incarnation = incarnationInfo.incarnation
     this.nonce = incarnationInfo.nonce

@@ -17,18 +17,18 @@ export type RosterOptions = {
 }
 
 export class Roster {
-  private readonly o: RosterOptions
+  private readonly options: RosterOptions
   private order = new Map<string, number>()
   private numbers: ReadonlyMap<number, number> = new Map()
 
   constructor(options: RosterOptions) {
-    this.o = options
+    this.options = options
     this.refresh()
   }
 
   /** Recomputes the order and numbers. Call it after the directory changes. */
   refresh(): void {
-    const { members } = this.o.members.directory
+    const { members } = this.options.members.directory
     this.order = new Map([...members].sort(byNaturalName).map((m, i) => [m.name, i]))
     this.numbers = numbersOf(members)
   }
@@ -38,18 +38,18 @@ export class Roster {
    * version supports numbers, otherwise by name. Draining members rank lowest.
    */
   preference(id: number): number {
-    if (this.o.draining(id)) return -1
-    if (this.o.clusterVersion() >= MEMBER_NUMBERS_MIN_VERSION) return this.numberOf(id)
+    if (this.options.draining(id)) return -1
+    if (this.options.clusterVersion() >= MEMBER_NUMBERS_MIN_VERSION) return this.numberOf(id)
     return this.order.get(this.nameOf(id)) ?? -1
   }
 
   nameOf(id: number): string {
-    const { directory } = this.o.members
+    const { directory } = this.options.members
     return directory.members.find((m) => m.id === id)?.name ?? nameOf(directory, id)
   }
 
   /** Returns a member's number, or 0 if the member is removed or not known yet. */
   numberOf(id: number): number {
-    return this.o.standaloneNumber || (this.numbers.get(id) ?? 0)
+    return this.options.standaloneNumber || (this.numbers.get(id) ?? 0)
   }
 }

@@ -106,24 +106,24 @@ export type MemberReportsOptions = {
 
 /** Sends this member's status reports and stores the latest report of every other member. */
 export class MemberReports {
-  private readonly o: MemberReportsOptions
+  private readonly options: MemberReportsOptions
   private readonly received = new Map<number, MemberReport>()
   private lastSentMs = Number.NEGATIVE_INFINITY
   private lastTransfer = { term: 0, to: 0 }
   draining = false
 
   constructor(options: MemberReportsOptions) {
-    this.o = options
+    this.options = options
   }
 
   /** Sends a report to all other members if one is due, or if `atOnce` is set. */
   send(nowMs: number, immediately = false): void {
     if (!immediately && nowMs < this.lastSentMs + REPORT_INTERVAL_MS) return
     this.lastSentMs = nowMs
-    const others = this.o.others()
+    const others = this.options.others()
     if (others.length === 0) return
     const body = encodeReport(this.ownReport())
-    for (const to of others) this.o.send(to, body)
+    for (const to of others) this.options.send(to, body)
   }
 
   /** Stores and returns the report in `frame`. Returns null if the frame is not a member's report. */
@@ -134,9 +134,9 @@ export class MemberReports {
   }): MemberReport | null {
     if (frame.kind !== KEEPALIVE || frame.body.length === 0) return null
     const report = decodeReport(frame.body)
-    if (report === null || !this.o.others().includes(frame.from)) return null
+    if (report === null || !this.options.others().includes(frame.from)) return null
     this.received.set(frame.from, report)
-    for (const observed of report.met) if (observed.id !== this.o.self) this.o.onObservedAddress?.(observed)
+    for (const observed of report.met) if (observed.id !== this.options.self) this.options.onObservedAddress?.(observed)
     return report
   }
 
@@ -153,7 +153,7 @@ export class MemberReports {
 
   /** Returns true if this member became leader in `term` through a requested transfer. */
   wasTransferTarget(term: number): boolean {
-    const { self } = this.o
+    const { self } = this.options
     // Allow one extra term for a repeated election.
     return [...this.received.values()].some(
       (n) => n.movedTo === self && n.movedTerm < term && n.movedTerm >= term - 2,
@@ -161,11 +161,11 @@ export class MemberReports {
   }
 
   of(id: number): MemberReport | null {
-    return id === this.o.self ? this.ownReport() : (this.received.get(id) ?? null)
+    return id === this.options.self ? this.ownReport() : (this.received.get(id) ?? null)
   }
 
   private ownReport(): MemberReport {
     const { term, to } = this.lastTransfer
-    return { ...this.o.ownReport(), draining: this.draining, movedTerm: term, movedTo: to }
+    return { ...this.options.ownReport(), draining: this.draining, movedTerm: term, movedTo: to }
   }
 }

@@ -12,7 +12,7 @@ import { certificateClientOptions, namesMatchMember, type Pem } from './certific
 import { pskOf, pskServerOptions } from './psk.ts'
 import { CA_REMOVAL_GRACE_MS, type Certificates, type Credentials, nextRoute, routesTo } from './security.ts'
 
-const certified = (pem: Pem | (() => Pem), required = false, key = KEY): { security: Credentials } => {
+const usesCertificate = (pem: Pem | (() => Pem), required = false, key = KEY): { security: Credentials } => {
   const certificates: Certificates = {
     ...{ pem: typeof pem === 'function' ? pem : () => pem, port: 0, portOffset: 0, required },
   }
@@ -33,7 +33,7 @@ const talk = async (a: TestMember, b: TestMember): Promise<void> => {
 
 test('members that require certificates connect on the replica port, even with different network keys', () =>
   withMembers(
-    [certified(replicaPem('r1'), true), certified(replicaPem('r2'), true, OTHER_KEY)],
+    [usesCertificate(replicaPem('r1'), true), usesCertificate(replicaPem('r2'), true, OTHER_KEY)],
     async (a, b) => {
       assert.equal(detail(a!, b!), BY_CERTIFICATE)
       await talk(a!, b!)
@@ -45,8 +45,8 @@ test('members that require certificates connect on the replica port, even with d
 test('members that accept both methods connect by key and switch to certificates without rejections', () =>
   withMembers(
     [
-      { ...certified(replicaPem('r1')), keepaliveMs: 50 },
-      { ...certified(replicaPem('r2')), keepaliveMs: 50 },
+      { ...usesCertificate(replicaPem('r1')), keepaliveMs: 50 },
+      { ...usesCertificate(replicaPem('r2')), keepaliveMs: 50 },
     ],
     async (a, b) => {
       await a!.until(() => detail(a!, b!) === BY_CERTIFICATE)
@@ -57,7 +57,7 @@ test('members that accept both methods connect by key and switch to certificates
   ))
 
 test('members connect if they share at least one authentication method', async () => {
-  const kinds = (name: string) => [{}, certified(replicaPem(name)), certified(replicaPem(name), true)]
+  const kinds = (name: string) => [{}, usesCertificate(replicaPem(name)), usesCertificate(replicaPem(name), true)]
   for (const [i, j] of [
     [0, 1],
     [1, 0],
@@ -72,7 +72,7 @@ test('members connect if they share at least one authentication method', async (
 
 test('a member with only the key is told that the other requires certificates', () =>
   withMembers(
-    [{}, certified(replicaPem('r2'), true)],
+    [{}, usesCertificate(replicaPem('r2'), true)],
     async (a, b) => {
       a!.transport.setPeers([b!.peer])
       await a!.until(() => a!.stateOf(2)!.state === 'refused')
@@ -100,7 +100,7 @@ const invalidCertificates: readonly [what: string, mine: Pem, its: Pem, message:
 for (const [what, mine, its, pattern] of invalidCertificates)
   test(`an invalid certificate (${what}) is rejected and reported on both sides, in both directions`, () =>
     withMembers(
-      [certified(mine, true), certified(its, true)],
+      [usesCertificate(mine, true), usesCertificate(its, true)],
       async (a, b) => {
         const waitForRejection = (m: TestMember, outgoing: boolean): Promise<void> =>
           m.until(() =>
@@ -112,14 +112,14 @@ for (const [what, mine, its, pattern] of invalidCertificates)
         b!.transport.setPeers([a!.peer])
         await waitForRejection(b!, true)
         await waitForRejection(a!, false)
-        assert.deepEqual([a!.stateOf(2)!.connects, b!.stateOf(1)!.connects], [0, 0])
+        assert.deepEqual([a!.stateOf(2)!.connectCount, b!.stateOf(1)!.connectCount], [0, 0])
       },
       true,
     ))
 
 test('with an invalid certificate, members stay connected by key if it is still accepted', () =>
   withMembers(
-    [{ ...certified(replicaPem('r1', foreignCa)), keepaliveMs: 50 }, certified(replicaPem('r2'))],
+    [{ ...usesCertificate(replicaPem('r1', foreignCa)), keepaliveMs: 50 }, usesCertificate(replicaPem('r2'))],
     async (a, b) => {
       await a!.until(() => a!.transport.rejectedConnections.length > 0)
       assert.equal(a!.transport.rejectedConnections[0]!.certificate, true)
@@ -131,8 +131,8 @@ test('with an invalid certificate, members stay connected by key if it is still 
 test("the certificate must match the member ID's known name, not the name in the hello", () =>
   withMembers(
     [
-      { ...certified(replicaPem('r3'), true), self: { ...MEMBER, id: 1, name: 'r3' } },
-      certified(replicaPem('r2'), true),
+      { ...usesCertificate(replicaPem('r3'), true), self: { ...MEMBER, id: 1, name: 'r3' } },
+      usesCertificate(replicaPem('r2'), true),
     ],
     async (a, b) => {
       // r3 dials as member 1, which is known as r1.
@@ -141,7 +141,7 @@ test("the certificate must match the member ID's known name, not the name in the
       await b!.until(() =>
         b!.transport.rejectedConnections.some((r) => /r3 is not valid for "r1"/.test(r.message)),
       )
-      assert.equal(a!.stateOf(2)!.connects, 0)
+      assert.equal(a!.stateOf(2)!.connectCount, 0)
     },
     true,
   ))
@@ -150,21 +150,21 @@ test('certificates and CAs rotate without dropping connections, and removing a C
   let aheadMs = 0
   const pems = [replicaPem('r1'), replicaPem('r2')]
   const one = (i: number) => ({
-    ...certified(() => pems[i]!, true),
+    ...usesCertificate(() => pems[i]!, true),
     keepaliveMs: 50,
     maxMissedKeepalives: 100_000,
   })
   const now = () => performance.now() + aheadMs
   await withMembers([{ ...one(0), now }, one(1)], async (a, b) => {
-    const connects = [a!.stateOf(2)!.connects, b!.stateOf(1)!.connects] as const
+    const connects = [a!.stateOf(2)!.connectCount, b!.stateOf(1)!.connectCount] as const
     // Standard rotation: trust both CAs everywhere, replace the certificates, then drop the old CA.
     for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, clusterCa, [clusterCa, foreignCa])
     for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, foreignCa, [clusterCa, foreignCa])
     await talk(a!, b!)
-    assert.deepEqual([a!.stateOf(2)!.connects, b!.stateOf(1)!.connects], connects)
+    assert.deepEqual([a!.stateOf(2)!.connectCount, b!.stateOf(1)!.connectCount], connects)
     for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, foreignCa)
-    await a!.until(() => a!.stateOf(2)!.connects === connects[0] + 3)
-    await b!.until(() => b!.stateOf(1)!.connects === connects[1] + 3)
+    await a!.until(() => a!.stateOf(2)!.connectCount === connects[0] + 3)
+    await b!.until(() => b!.stateOf(1)!.connectCount === connects[1] + 3)
     await talk(a!, b!)
     assert.deepEqual([a!.transport.rejectedConnections, b!.transport.rejectedConnections], [[], []])
 
@@ -193,14 +193,14 @@ test('the key port presents no certificate, because one would admit clients with
   both.close()
 
   await withMembers(
-    [certified(replicaPem('r1'))],
+    [usesCertificate(replicaPem('r1'))],
     async (a) => {
       for (const options of [{ rejectUnauthorized: false }, certificateClientOptions(replicaPem('r2'))]) {
-        const dialled = tlsConnect({ port: a!.address.port, host: '127.0.0.1', ...options })
-        dialled.once('secureConnect', () => assert.fail('the client was admitted without the network key'))
-        const [error] = (await once(dialled, 'error')) as [NodeJS.ErrnoException]
+        const dialed = tlsConnect({ port: a!.address.port, host: '127.0.0.1', ...options })
+        dialed.once('secureConnect', () => assert.fail('the client was admitted without the network key'))
+        const [error] = (await once(dialed, 'error')) as [NodeJS.ErrnoException]
         assert.match(error.code!, /HANDSHAKE_FAILURE/)
-        assert.deepEqual(dialled.getPeerCertificate() ?? {}, {})
+        assert.deepEqual(dialed.getPeerCertificate() ?? {}, {})
       }
     },
     true,

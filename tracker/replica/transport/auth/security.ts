@@ -48,17 +48,17 @@ export const routesTo = (
   const { keys, certificates } = security
   const byKey = keys().map((auth): DialRoute => ({ address, auth }))
   if (certificates === undefined || certificates === null) return byKey
-  const certified = (port: number): DialRoute => ({
+  const usesCertificate = (port: number): DialRoute => ({
     address: { host: address.host, port },
     auth: 'certificate',
   })
-  const here = certified(address.port)
-  const there = advertisedPort === 0 || advertisedPort === address.port ? [] : [certified(advertisedPort)]
-  if (!certificates.required) return [...there, ...byKey, here]
+  const samePort = usesCertificate(address.port)
+  const advertised = advertisedPort === 0 || advertisedPort === address.port ? [] : [usesCertificate(advertisedPort)]
+  if (!certificates.required) return [...advertised, ...byKey, samePort]
   const guess = address.port + certificates.portOffset
-  return there.length > 0 || guess === address.port || guess > 65_535
-    ? [...there, here]
-    : [here, certified(guess)]
+  return advertised.length > 0 || guess === address.port || guess > 65_535
+    ? [...advertised, samePort]
+    : [samePort, usesCertificate(guess)]
 }
 
 /** The reason why a dial failed. */

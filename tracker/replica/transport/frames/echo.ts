@@ -35,11 +35,11 @@ export class Echoes {
    * Records a frame's timestamps. For a Raft message, first step it and call `enter`. `leads` is true if this
    * member is the leader, which echoes any frame of its term. A follower echoes only appends and heartbeats.
    */
-  recordFrame(frame: Frame, leads: boolean): void {
+  recordFrame(frame: Frame, isLeader: boolean): void {
     if (frame.term !== this.current) return
     if (frame.echoMs > (this.echoed.get(frame.from) ?? Number.NEGATIVE_INFINITY))
       this.echoed.set(frame.from, frame.echoMs)
-    if (!leads && !restartsElectionTimer(frame)) return
+    if (!isLeader && !restartsElectionTimer(frame)) return
     if (frame.sentUs > (this.timestampsToEcho.get(frame.from) ?? -1)) this.timestampsToEcho.set(frame.from, frame.sentUs)
   }
 

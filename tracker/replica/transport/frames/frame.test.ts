@@ -171,7 +171,7 @@ test('the header has the documented layout', () => {
 })
 
 test('an oversized, unknown or malformed frame stops decoding', () => {
-  const good = encode({ head: sampleHead(RAFT), stamp: noStamp(), body: new Uint8Array(10) })
+  const usesTrustedCertificate = encode({ head: sampleHead(RAFT), stamp: noStamp(), body: new Uint8Array(10) })
   const faults: [string, (b: Buffer) => void][] = [
     ['too long', (b) => b.writeUInt32LE(11, 0)],
     ['unknown kind', (b) => b.writeUInt8(RELAY + 1, 4)],
@@ -182,13 +182,13 @@ test('an oversized, unknown or malformed frame stops decoding', () => {
   ]
   for (const [fault, corrupt] of faults)
     for (const torn of [false, true]) {
-      const bad = Buffer.from(good)
-      corrupt(bad)
+      const downLink = Buffer.from(usesTrustedCertificate)
+      corrupt(downLink)
       const decoder = new FrameDecoder(10)
-      const pieces = torn ? [good, bad.subarray(0, 30), bad.subarray(30)] : [Buffer.concat([good, bad, good])]
+      const pieces = torn ? [usesTrustedCertificate, downLink.subarray(0, 30), downLink.subarray(30)] : [Buffer.concat([usesTrustedCertificate, downLink, usesTrustedCertificate])]
       assert.equal(decodeAll(decoder, pieces).length, 1)
       assert.equal(decoder.error, fault)
-      assert.equal(decodeAll(decoder, [good]).length, 0)
+      assert.equal(decodeAll(decoder, [usesTrustedCertificate]).length, 0)
     }
 })
 

@@ -189,7 +189,7 @@ export type PeerStatus = {
   readonly writes: number
   readonly receivedFrames: number
   readonly receivedBytes: number
-  readonly connects: number
+  readonly connectCount: number
 }
 
 /** A record of rejected connections, either incoming or `outgoing`. */
