@@ -3,7 +3,7 @@
 // fails and the next reconcile plans again.
 
 import { hkdfSync } from 'node:crypto'
-import { networkKeyId, networkKeyId } from '@skep/wire/crypto/network-key.ts'
+import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import { ApiError, CONFLICT, type KubeObject, type MemberAddress, type MemberResponse, type WatchedKind } from '../api/clients.ts'
 import { withDefaults } from '../api/defaults.ts'
 import { FINALIZER, labels } from '../api/labels.ts'

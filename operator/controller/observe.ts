@@ -2,7 +2,7 @@
 // replica's status API. If a replica does not respond, its last report is used together with its age.
 
 import { hkdfSync } from 'node:crypto'
-import { networkKeyId, networkKeyId } from '@skep/wire/crypto/network-key.ts'
+import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import type { Api, KubeObject, MemberAddress } from '../api/clients.ts'
 import { withDefaults, withRepository } from '../api/defaults.ts'
 import { CLUSTER_LABEL, identity } from '../api/labels.ts'
