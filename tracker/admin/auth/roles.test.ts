@@ -9,7 +9,7 @@ import { type ControlledReplica, clusterRoutes } from '../control/cluster.ts'
 import { METHOD_RULES, hasRole, ROLES, type Role } from './roles.ts'
 import { startControlServer } from '../control/server.ts'
 import { digestOf, type StoredToken, Tokens } from './tokens.ts'
-import { RUNNING_STUBS } from '../control/world.case.ts'
+import { RUNNING_STUBS } from '../control/fixture.case.ts'
 
 test('every method of the service has a required role', () => {
   assert.deepEqual(Object.keys(METHOD_RULES).sort(), Cluster.methods.map((method) => method.localName).sort())

@@ -11,7 +11,7 @@ import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 import { isStream } from '../../frontend/http/common/messages.ts'
 import { Service } from '../../frontend/rpc/service.ts'
-import { ROOT, startFixture } from './world.case.ts'
+import { ROOT, startFixture } from './fixture.case.ts'
 
 const post = (port: number, method: string, body: object, token = ROOT): Promise<Response> =>
   fetch(`http://127.0.0.1:${port}/skep.cluster.v1.Cluster/${method}`, {

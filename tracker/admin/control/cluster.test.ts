@@ -28,7 +28,7 @@ import { controlToken } from '../keys/network-key.ts'
 import { createChanges, type Propose } from './changes.ts'
 import { clusterRoutes } from './cluster.ts'
 import { startControlServer } from './server.ts'
-import { RUNNING_STUBS } from './world.case.ts'
+import { RUNNING_STUBS } from './fixture.case.ts'
 
 const TOKEN = controlToken('0123456789abcdef0123456789abcdef')
 const HASH = Buffer.alloc(20, 7)

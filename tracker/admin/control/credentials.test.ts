@@ -12,7 +12,7 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { readClientKey } from '@skep/wire/crypto/signing.ts'
 import { C_CREDENTIAL_KEYS } from '../../swarm/table/layout.ts'
-import { ROOT, startFixture } from './world.case.ts'
+import { ROOT, startFixture } from './fixture.case.ts'
 
 const HASH = Buffer.alloc(20, 7)
 

@@ -11,7 +11,7 @@ import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { clusterRoutes } from './cluster.ts'
 import { startControlServer } from './server.ts'
 import { Tokens } from '../auth/tokens.ts'
-import { RUNNING_STUBS } from './world.case.ts'
+import { RUNNING_STUBS } from './fixture.case.ts'
 import { INVALID_TOKEN_BURST } from '../auth/token-rate-limit.ts'
 
 const TOKEN = 'a-token-of-the-owner'

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { formatNetwork, parseNetwork } from '@skep/wire/net/network.ts'
 import { AccessList, AccessOperation, Action } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { topTable } from '../../commands/ctl/top.ts'
-import { startFixture } from './world.case.ts'
+import { startFixture } from './fixture.case.ts'
 
 test('Top reports the busiest clients by network', async (t) => {
   const response = await (await startFixture(t)).root.top({})

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { Role } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ROOT, startFixture } from '../../admin/control/world.case.ts'
+import { ROOT, startFixture } from '../../admin/control/fixture.case.ts'
 import { ctlCommand } from './main.ts'
 
 const status = { udpPort: 6969, httpPort: 8168 }

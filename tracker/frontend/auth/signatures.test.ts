@@ -18,7 +18,7 @@ import { CredentialLookup, credentialKeys, credentialNamed } from '../../swarm/c
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica } from '../http/local-replica.case.ts'
-import { packetBench } from '../udp/fuzz.case.case.ts'
+import { packetBench } from '../udp/packet-bench.case.ts'
 import { Authenticator } from './authenticator.ts'
 import { keySecret } from './passkey.ts'
 import { PresentedCredential } from './presented-credential.ts'

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import type { ListQuery, Order } from './order.ts'
 import { InvalidPageTokenError, Paginator } from './pages.ts'
-import { hashOf, hexOf, rowText, type Swarm, step, SwarmModel, applySteps } from './world.case.ts'
+import { hashOf, hexOf, rowText, type Swarm, step, SwarmModel, applySteps } from './swarm-model.case.ts'
 
 const RUNS = { numRuns: 30 }
 

@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import { ChangeScanner } from './changes.ts'
 import { SwarmFilter } from './filter.ts'
 import { AllSwarmsWatch, SelectedSwarmsWatch, type WatchUpdate } from './watch.ts'
-import { hashOf, hexOf, rowText, step, SwarmModel, applySteps } from './world.case.ts'
+import { hashOf, hexOf, rowText, step, SwarmModel, applySteps } from './swarm-model.case.ts'
 
 const RUNS = { numRuns: 60 }
 const ALL = { from: 0, limit: 0 }

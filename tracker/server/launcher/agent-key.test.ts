@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { startFixture } from '../../admin/control/world.case.ts'
+import { startFixture } from '../../admin/control/fixture.case.ts'
 import { controlToken, openNetworkKey } from '../../admin/keys/network-key.ts'
 import { agentKeyFile } from './agent-key.ts'
 

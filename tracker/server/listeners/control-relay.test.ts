@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ROOT, startFixture } from '../../admin/control/world.case.ts'
+import { ROOT, startFixture } from '../../admin/control/fixture.case.ts'
 import { parseAddress } from '../../frontend/http/common/address.ts'
 import type { CallRequest } from '../../frontend/http/common/messages.ts'
 import { ControlRelay } from './control-relay.ts'

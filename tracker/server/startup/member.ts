@@ -9,7 +9,7 @@ import { openReplica, ReplicaFailed, type ReplicaHandle } from '../../replica/th
 import type { ProducerBuffers } from '../../threads/producer.ts'
 import { bootstrapSettingsOf, clusterOptionsOf, controlAddressOf, withStartupSignal } from '../components.ts'
 import type { OpenControlListener } from '../listeners/control-listener.ts'
-import { openStartupServer } from '../listeners/joining-server.ts'
+import { openStartupServer } from '../listeners/startup-server.ts'
 import { openPeersFile } from './peers-file.ts'
 import { openReplicaTls } from './replica-tls.ts'
 

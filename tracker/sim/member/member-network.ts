@@ -294,7 +294,7 @@ export class SimulatedNetwork {
         INCARNATION_CODES.includes(rejection.code) ||
         (rejection.code === 'removed member' && from !== environment.number)
       if (shouldNotify)
-        this.datagram(from, REJECTIONS, { kind: 'refused', rejection: rejection, nonce: start?.nonce })
+        this.datagram(from, REJECTIONS, { kind: 'refused', rejection, nonce: start?.nonce })
       if (rejection.code === 'held' && other !== null && start !== undefined)
         this.datagram(other.number, PINGS, { kind: 'ping', nonce: start.nonce })
       return false

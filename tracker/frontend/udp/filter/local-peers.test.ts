@@ -20,7 +20,7 @@ import { ALLOW, changeAccess } from '../../../swarm/table/access.ts'
 import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
 import { publicationRecord } from '../../../swarm/table/publications.ts'
 import { encodePasskey } from '../../auth/passkey.ts'
-import { describeResponses, connect, GROUP, describeSppResponses, idOf, v2, worker } from '../proxied-world.case.ts'
+import { describeResponses, connect, GROUP, describeSppResponses, idOf, v2, worker } from '../proxied-worker.case.ts'
 
 const LAN_PEER = '192.168.1.5'
 const LSD = { to: LSD_GROUP_4, port: 6771, arrivedMs: 9999 }

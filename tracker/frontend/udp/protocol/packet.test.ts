@@ -12,7 +12,7 @@ import { DENY } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
 import { producerBuffers } from '../../../threads/producer.ts'
-import { fuzzBench, fuzzDatagram, type PacketBench, packetBench } from '../fuzz.case.case.ts'
+import { fuzzBench, fuzzDatagram, type PacketBench, packetBench } from '../packet-bench.case.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { UDP_COUNTERS, type UdpCounter } from '../socket/counters.ts'
 

@@ -18,7 +18,7 @@ import {
   spp,
   v2,
   worker,
-} from '../proxied-world.case.ts'
+} from '../proxied-worker.case.ts'
 
 test('treats a client behind a proxy like a direct client with its own address', () => {
   const w = worker()

@@ -7,7 +7,7 @@ import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/trac
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
 import { LocalPeers } from './filter/local-peers.ts'
-import { packetBench } from './fuzz.case.case.ts'
+import { packetBench } from './packet-bench.case.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
 import { ProxiedPort } from './protocol/proxied.ts'

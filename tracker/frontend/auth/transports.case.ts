@@ -1,5 +1,5 @@
 // Test clients for every transport, behind one interface. Each announces or scrapes with or without a
-// passkey, and returns '' on success or the failure message. The expected results are in ways.test.ts.
+// passkey, and returns '' on success or the failure message. The expected results are in transports.test.ts.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -17,7 +17,7 @@ import { APPLIED } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica, MEMBER } from '../http/local-replica.case.ts'
-import { packetBench } from '../udp/fuzz.case.case.ts'
+import { packetBench } from '../udp/packet-bench.case.ts'
 import { startWebFrontEnd } from '../ws/front-end.ts'
 
 export type TestClient = {

@@ -20,8 +20,8 @@ import {
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import { newSecret, noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { WebSocket } from 'ws'
-import { AgentSockets } from './relay/sockets.ts'
-import { webCounts } from './connection/counters.ts'
+import { AgentSockets } from './sockets.ts'
+import { webCounts } from '../connection/counters.ts'
 
 class Replica {
   readonly counts = webCounts()

@@ -14,7 +14,7 @@ import {
   PASSKEY_PEER_LIMIT,
   WRONG_TORRENT,
 } from './rejections.ts'
-import { scrapesWithPasskeys, TEST_TRANSPORTS, type TransportFixture } from './ways.case.ts'
+import { scrapesWithPasskeys, TEST_TRANSPORTS, type TransportFixture } from './transports.case.ts'
 
 const TORRENT = new Uint8Array(20).fill(1)
 const OTHER_TORRENT = new Uint8Array(20).fill(2)

@@ -10,7 +10,7 @@ import { MULTICAST_COUNTERS, newCounts } from './common/counters.ts'
 import { multicastMetrics } from './metrics.ts'
 import { TABLE } from './common/options.ts'
 
-const BEGIN = '<!-- list: written by REWRITE=1 npm test -- tracker/multicast/documents.test.ts -->\n'
+const BEGIN = '<!-- list: written by REWRITE=1 npm test -- tracker/multicast/docs.test.ts -->\n'
 const END = '<!-- end of the list -->'
 
 function assertSection(file: string, lines: readonly string[]): void {
