@@ -16,7 +16,7 @@ async function service(t: TestContext, status: number, responseBody = '') {
   setDefaultCACertificates([...before, authority.pair.cert])
   t.after(() => setDefaultCACertificates(before))
   const started = await startPushService(authority.issue({ names: ['localhost', '127.0.0.1'], days: 1 }))
-  Object.assign(started.answers, { status, said: responseBody })
+  Object.assign(started.nextResponse, { status, body: responseBody })
   t.after(started.stop)
   return started
 }
@@ -26,11 +26,11 @@ const allowed = (): PushOptions => ({
 })
 
 test('sends a message that the browser can decrypt, with a valid VAPID signature', async (t) => {
-  const { heard, place, port } = await service(t, 201)
+  const { messages, subscription, port } = await service(t, 201)
   const options = allowed()
   const text = JSON.stringify({ kind: 'done', name: 'Película 🎬' })
-  assert.deepEqual(await push(place('127.0.0.1'), text, 'topic', options), { kind: 'sent' })
-  const [{ headers, body, text: read }] = heard as [PushMessage]
+  assert.deepEqual(await push(subscription('127.0.0.1'), text, 'topic', options), { kind: 'sent' })
+  const [{ headers, body, text: read }] = messages as [PushMessage]
   assert.equal(read, text)
   assert.ok(!body.includes('done'))
   assert.equal(headers.topic, 'topic')
@@ -63,27 +63,30 @@ test('classifies responses as expired subscription, temporary failure or permane
     [403, 'failed'],
     [302, 'failed'],
   ] as const) {
-    const { heard, place } = await service(t, status, 'x'.repeat(100_000))
-    const pushed = await push(place('127.0.0.1'), 'text', 'topic', allowed())
+    const { messages, subscription } = await service(t, status, 'x'.repeat(100_000))
+    const pushed = await push(subscription('127.0.0.1'), 'text', 'topic', allowed())
     assert.equal(pushed.kind, kind, String(status))
     assert.ok(!('reason' in pushed) || pushed.reason.length < 400)
-    assert.equal(heard.length, 1, 'no redirect is followed')
+    assert.equal(messages.length, 1, 'no redirect is followed')
   }
 })
 
 test('rejects forbidden addresses, names that resolve to them, and plain HTTP', async (t) => {
-  const { heard, place } = await service(t, 201)
+  const { messages, subscription } = await service(t, 201)
   const options = { ...allowed(), checkAddress: () => 'is a private address' }
   for (const [host, reason] of [
     ['127.0.0.1', /^127\.0\.0\.1 is a private address$/],
     // This is detected only after DNS resolution.
     ['localhost', /localhost resolves to (127\.0\.0\.1|::1), which is a private address/],
   ] as const) {
-    const pushed = await push(place(host), 'text', 'topic', options)
+    const pushed = await push(subscription(host), 'text', 'topic', options)
     assert.equal(pushed.kind, 'failed')
     assert.match('reason' in pushed ? pushed.reason : '', reason)
   }
-  const plain = { ...place('127.0.0.1'), endpoint: place('127.0.0.1').endpoint.replace('https', 'http') }
+  const plain = {
+    ...subscription('127.0.0.1'),
+    endpoint: subscription('127.0.0.1').endpoint.replace('https', 'http'),
+  }
   assert.equal((await push(plain, 'text', 'topic', allowed())).kind, 'failed')
-  assert.equal(heard.length, 0)
+  assert.equal(messages.length, 0)
 })

@@ -31,7 +31,7 @@ const sumHandler = () => {
   return (c: Case): string => {
     if (c.command === 'echo') return c.input.replaceAll('_', '')
     sum += integerOption(c, 'n', 0) + integersOption(c, 'all').reduce((a, b) => a + b, 0) + c.seed
-    return `${c.words.join(',')} ${sum}\n`
+    return `${c.args.join(',')} ${sum}\n`
   }
 }
 
@@ -87,7 +87,7 @@ test('REWRITE=1 replaces wrong outputs and preserves the rest of the file', asyn
 test('rejects a malformed case file', () => {
   for (const [text, why] of [
     ['add n=1\n', /no ----/],
-    ['add\ninput\n\n----\n1\n', /empty line in the input/],
+    ['add\ninput\n\n----\n1\n', /contains an empty line/],
     ['add\n----\n----\n1\n\n2\n', /does not end/],
   ] as const) {
     assert.throws(() => parseCases(text, 'x.txt'), why)

@@ -4,19 +4,19 @@
 // Output that contains empty lines is fenced by two `----` lines before it and two after it. Otherwise the
 // format is:
 //
-//   command word key=value list=(1 2 3)
+//   command arg key=value list=(1 2 3)
 //   lines of input
 //   ----
 //   lines of output, up to an empty line
 //
-//   # A comment, kept. `# seed=7` is also a directive: the cases after it see that seed.
+//   # A comment. `# seed=7` is also a directive: the cases after it see that seed.
 import { readFileSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 
 export type Case = {
   readonly command: string
   /** The positional arguments after the command. */
-  readonly words: readonly string[]
+  readonly args: readonly string[]
   /** The `key=value` options. For `key=(a b)`, the value is `a b`. */
   readonly options: ReadonlyMap<string, string>
   /** The input lines, without the final line break. */
@@ -24,13 +24,18 @@ export type Case = {
   /** The value of the last `# seed=` directive above the case, or 0 if there is none. */
   readonly seed: number
   /** Location as `file:line`, for messages. */
-  readonly place: string
+  readonly location: string
 }
 
 /** Runs one case and returns its output. Trailing line breaks are ignored in the comparison. */
 export type Handler = (c: Case) => string | Promise<string>
 
-type Block = { readonly kept: string[]; readonly c: Case; readonly head: string[]; readonly expected: string }
+type Block = {
+  readonly comments: string[]
+  readonly c: Case
+  readonly head: string[]
+  readonly expected: string
+}
 
 const SEPARATOR = '----'
 
@@ -44,10 +49,10 @@ export const runCases = async (file: URL | string, handler: Handler): Promise<vo
   const { blocks, tail } = parseCases(readFileSync(path, 'utf8'), path)
   const rewriting = process.env.REWRITE === '1'
   const written: string[] = []
-  for (const { kept, c, head, expected } of blocks) {
+  for (const { comments, c, head, expected } of blocks) {
     const actual = (await handler(c)).replace(/\n+$/, '')
     if (actual !== expected && !rewriting) throw new Error(difference(c, expected, actual))
-    written.push(...kept, ...head, ...fenced(actual), '')
+    written.push(...comments, ...head, ...fenced(actual), '')
   }
   if (rewriting) writeFileSync(path, `${[...written, ...tail].join('\n').replace(/\n+$/, '')}\n`)
 }
@@ -57,7 +62,7 @@ const difference = (c: Case, expected: string, actual: string): string => {
   const at = want.findIndex((line, i) => line !== got[i])
   const first = at < 0 ? want.length : at
   return [
-    `${c.place}: ${c.command}: line ${first + 1} of the output differs (REWRITE=1 accepts it)`,
+    `${c.location}: ${c.command}: line ${first + 1} of the output differs (REWRITE=1 accepts it)`,
     `--- expected\n${expected}\n--- actual\n${actual}`,
   ].join('\n')
 }
@@ -72,32 +77,32 @@ const fenced = (output: string): string[] => {
 export const parseCases = (text: string, path: string): { blocks: Block[]; tail: string[] } => {
   const lines = text.replace(/\n+$/, '').split('\n')
   const blocks: Block[] = []
-  let kept: string[] = []
+  let comments: string[] = []
   let seed = 0
   for (let i = 0; i < lines.length; ) {
     const line = lines[i]!
     if (line.trim() === '' || line.startsWith('#')) {
       const directive = /^# seed=(\d+)$/.exec(line)
       if (directive !== null) seed = Number(directive[1])
-      kept.push(line)
+      comments.push(line)
       i++
       continue
     }
-    const place = `${path}:${i + 1}`
+    const location = `${path}:${i + 1}`
     const separator = lines.indexOf(SEPARATOR, i)
-    if (separator < 0) throw new Error(`${place}: no ${SEPARATOR} after the command`)
+    if (separator < 0) throw new Error(`${location}: no ${SEPARATOR} after the command`)
     const head = lines.slice(i, separator)
-    const { expected, next } = parseOutput(lines, separator + 1, place)
+    const { expected, next } = parseOutput(lines, separator + 1, location)
     const input = head.slice(1).join('\n')
-    if (head.slice(1).includes('')) throw new Error(`${place}: an empty line in the input`)
-    blocks.push({ kept, head, expected, c: { ...parseCommand(line), input, seed, place } })
-    kept = []
+    if (head.slice(1).includes('')) throw new Error(`${location}: the input contains an empty line`)
+    blocks.push({ comments, head, expected, c: { ...parseCommand(line), input, seed, location } })
+    comments = []
     i = next
   }
-  return { blocks, tail: kept }
+  return { blocks, tail: comments }
 }
 
-const parseOutput = (lines: string[], from: number, place: string): { expected: string; next: number } => {
+const parseOutput = (lines: string[], from: number, location: string): { expected: string; next: number } => {
   let end = from
   if (lines[from] !== SEPARATOR) {
     while (end < lines.length && lines[end] !== '') end++
@@ -105,30 +110,31 @@ const parseOutput = (lines: string[], from: number, place: string): { expected: 
   }
   while (end < lines.length && !(lines[end] === SEPARATOR && lines[end + 1] === SEPARATOR && end > from))
     end++
-  if (end >= lines.length) throw new Error(`${place}: the fenced output does not end`)
+  if (end >= lines.length) throw new Error(`${location}: the fenced output does not end`)
   return { expected: lines.slice(from + 1, end).join('\n'), next: end + 3 }
 }
 
-const parseCommand = (line: string): Pick<Case, 'command' | 'words' | 'options'> => {
-  const words: string[] = []
+const parseCommand = (line: string): Pick<Case, 'command' | 'args' | 'options'> => {
+  const args: string[] = []
   const options = new Map<string, string>()
   for (const part of line.match(/[^\s=]+=\([^)]*\)|\S+/g) ?? []) {
     const option = /^([^=]+)=(.*)$/s.exec(part)
-    if (option === null || words.length === 0) words.push(part)
+    if (option === null || args.length === 0) args.push(part)
     else options.set(option[1]!, option[2]!.replace(/^\((.*)\)$/s, '$1'))
   }
-  return { command: words[0]!, words: words.slice(1), options }
+  return { command: args[0]!, args: args.slice(1), options }
 }
 
 /**
- * Returns an integer option, or `otherwise` if it is absent. Throws if it is invalid, or absent with no
+ * Returns an integer option, or `fallback` if it is absent. Throws if it is invalid, or absent with no
  * default.
  */
-export const integerOption = (c: Case, key: string, otherwise?: number): number => {
+export const integerOption = (c: Case, key: string, fallback?: number): number => {
   const text = c.options.get(key)
-  if (text === undefined && otherwise !== undefined) return otherwise
+  if (text === undefined && fallback !== undefined) return fallback
   const n = Number(text)
-  if (text === undefined || !Number.isSafeInteger(n)) throw new Error(`${c.place}: ${key} must be an integer`)
+  if (text === undefined || !Number.isSafeInteger(n))
+    throw new Error(`${c.location}: ${key} must be an integer`)
   return n
 }
 
@@ -139,6 +145,7 @@ export const integerOption = (c: Case, key: string, otherwise?: number): number 
 export const integersOption = (c: Case, key: string): number[] => {
   const parts = (c.options.get(key) ?? '').split(/[\s,]+/).filter((part) => part !== '')
   const numbers = parts.map(Number)
-  if (!numbers.every(Number.isSafeInteger)) throw new Error(`${c.place}: ${key} must be a list of integers`)
+  if (!numbers.every(Number.isSafeInteger))
+    throw new Error(`${c.location}: ${key} must be a list of integers`)
   return numbers
 }

@@ -16,12 +16,12 @@ export type PushMessage = {
 }
 
 export type PushService = {
-  readonly heard: readonly PushMessage[]
+  readonly messages: readonly PushMessage[]
   /** The status and body of future responses. Tests may change them. */
-  readonly answers: { status: number; said: string }
+  readonly nextResponse: { status: number; body: string }
   readonly port: number
   /** Returns the browser's subscription, with `host` in its endpoint URL. */
-  place(host: string): { endpoint: string; keys: { p256dh: string; auth: string } }
+  subscription(host: string): { endpoint: string; keys: { p256dh: string; auth: string } }
   /** Waits for the message with this zero-based index and returns it. */
   message(number: number): Promise<PushMessage>
   stop(): void
@@ -29,8 +29,8 @@ export type PushService = {
 
 /** Starts the service. `pair` is its TLS certificate and key in PEM. */
 export async function startPushService(pair: { cert: string; key: string }): Promise<PushService> {
-  const heard: PushMessage[] = []
-  const answers = { status: 201, said: '' }
+  const messages: PushMessage[] = []
+  const nextResponse = { status: 201, body: '' }
   const browser = createECDH('prime256v1')
   browser.generateKeys()
   const auth = randomBytes(16)
@@ -39,21 +39,23 @@ export async function startPushService(pair: { cert: string; key: string }): Pro
     const chunks: Buffer[] = []
     for await (const chunk of request) chunks.push(chunk as Buffer)
     const body = Buffer.concat(chunks)
-    response.writeHead(answers.status, answers.status === 302 ? { location: '/elsewhere' } : {})
-    response.end(answers.said)
-    heard.push({ headers: request.headers, body, text: decrypt(body, browser, auth) })
-    events.emit('heard')
+    response.writeHead(nextResponse.status, nextResponse.status === 302 ? { location: '/elsewhere' } : {})
+    response.end(nextResponse.body)
+    messages.push({ headers: request.headers, body, text: decrypt(body, browser, auth) })
+    events.emit('message')
   })
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo
   const keys = { p256dh: browser.getPublicKey('base64url'), auth: auth.toString('base64url') }
   return {
-    ...{ heard, answers, port },
-    place: (host) => ({ endpoint: `https://${host}:${port}/send/1`, keys }),
+    messages,
+    nextResponse,
+    port,
+    subscription: (host) => ({ endpoint: `https://${host}:${port}/send/1`, keys }),
     async message(number) {
-      while (heard[number] === undefined) await once(events, 'heard')
-      return heard[number]
+      while (messages[number] === undefined) await once(events, 'message')
+      return messages[number]
     },
     stop() {
       server.close()

@@ -41,10 +41,10 @@ describe('a real API server', async () => {
 
   test('accepts valid specs, and rejects invalid ones with a message that names the field', async () => {
     const { ask } = server
-    await runCases(join(import.meta.dirname, 'testdata/specs.txt'), ({ command, words, options, input }) => {
+    await runCases(join(import.meta.dirname, 'testdata/specs.txt'), ({ command, args, options, input }) => {
       const name = options.get('name') ?? 't'
       const own = '/apis/skep.dev/v1alpha1/namespaces/default'
-      const dry = words.includes('keep') ? '' : '&dryRun=All'
+      const dry = args.includes('keep') ? '' : '&dryRun=All'
       const kind = KINDS[command]
       if (kind !== undefined)
         return describeResult(
@@ -62,10 +62,10 @@ describe('a real API server', async () => {
         return describeResult(ask('PATCH', `${cluster}/status`, JSON.stringify({ status }), merge))
       }
       if (command === 'scale')
-        return describeResult(ask('PATCH', `${cluster}/scale`, `{"spec":{"replicas":${words[0]}}}`, merge))
+        return describeResult(ask('PATCH', `${cluster}/scale`, `{"spec":{"replicas":${args[0]}}}`, merge))
       assert.equal(command, 'get')
       return ask('GET', cluster, '', merge).then(({ answer }) =>
-        words.map((path) => `${path} ${JSON.stringify(at(answer, path))}`).join('\n'),
+        args.map((path) => `${path} ${JSON.stringify(at(answer, path))}`).join('\n'),
       )
     })
   })

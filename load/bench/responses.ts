@@ -28,14 +28,20 @@ const ring = new ChangeRing(changeRingBuffer(1024))
 const pending = new PendingCommits(ring.slots, 0)
 const packets = new PacketHandler({
   ...{ store, ids, ring, pending, announcer: new Announcer(store, 1), counts: countsOf(counterBuffer()) },
-  ...{ refreshes: new WordRing(ringBuffer(1024)), seed: 1, maxResponseBytes: 1200, requestTimeoutMs: 1000, rateLimiter: null },
+  ...{
+    refreshes: new WordRing(ringBuffer(1024)),
+    seed: 1,
+    maxResponseBytes: 1200,
+    requestTimeoutMs: 1000,
+    rateLimiter: null,
+  },
 })
 const [inbox, outbox] = [new Inbox(4, BATCH), new Outbox(4, BATCH, 1200)]
 const writer = new BatchWriter(1 << 16)
 
 /**
- * Writes an announce request to inbox slot `i`. The workload matches `bench:rivals`: ten peers per torrent on
- * average, a few large swarms, and 75% seeders.
+ * Writes an announce request to inbox slot `i`. The workload matches the `rivals` benchmark: ten peers per
+ * torrent on average, a few large swarms, and 75% seeders.
  */
 function writeRequest(i: number, peer: number, event: number): void {
   const { words } = inbox

@@ -26,9 +26,9 @@ for (const file of readdirSync(FOLDER).filter((f) => f.endsWith('.txt')))
       } else if (c.command === 'again') {
         lines = new Map([...lines, ...input])
         nowMs += durationMs(c.options.get('after') ?? '1s') ?? 0
-      } else throw new Error(`${c.place}: no command ${c.command}`)
+      } else throw new Error(`${c.location}: no command ${c.command}`)
       const out = plan(observedOf(lines, nowMs, status), nowMs)
       status = out.status
-      return planText(out, c.words.includes('events'))
+      return planText(out, c.args.includes('events'))
     })
   })

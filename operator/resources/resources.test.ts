@@ -95,7 +95,7 @@ test('specs produce the objects in testdata/objects.txt', async () => {
     const objects = desiredObjects(resource, s, decisionsOf(c), NO_EXISTING_STATE, GENERATORS)
     if (c.command === 'list') return objects.map((o) => `${o.kind} ${o.metadata.name}`).join('\n')
     if (c.command === 'job') {
-      const [purpose, ordinal] = [c.words[0] as 'restore' | 'recover' | 'purge', Number(c.words[1])]
+      const [purpose, ordinal] = [c.args[0] as 'restore' | 'recover' | 'purge', Number(c.args[1])]
       const source =
         purpose === 'restore' ? { claimName: 'backups', file: 'demo-20261121T140501Z.skep' } : null
       return show(job(resource, s, purpose, ordinal, source), c.options.get('under') ?? '')
@@ -117,7 +117,7 @@ test('specs produce the objects in testdata/objects.txt', async () => {
         )
         .join('\n')
     }
-    const [kind, name] = c.words
+    const [kind, name] = c.args
     const found = objects.find((o) => o.kind === kind && (name === undefined || o.metadata.name === name))
     return found === undefined ? 'none' : show(found, c.options.get('under') ?? '')
   })

@@ -1,5 +1,5 @@
-// Runs a few simulation seeds and crash points, and checks that each invariant can fail. `npm run
-// sim:operator` runs thousands of seeds.
+// Runs a few simulation seeds and crash points, and checks that each invariant can fail.
+// `npm run sim -- operator` runs thousands of seeds.
 
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'

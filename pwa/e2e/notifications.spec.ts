@@ -67,10 +67,10 @@ test('notifies of a completed download, opens the torrent on a click and deletes
   writeFileSync(join(testbed.folder, 'ca.crt'), authority.pair.cert)
   const service = await startPushService(authority.issue({ names: ['localhost'], days: 1 }))
   testbed.defer(() => service.stop())
-  const { endpoint } = service.place('localhost')
+  const { endpoint } = service.subscription('localhost')
   const options = ['--ca', join(testbed.folder, 'ca.crt'), '--push-services', new URL(endpoint).origin]
   const agent = await testbed.agent('agent', options)
-  const page = await installedPage(testbed, agent.url, pushManagerStub(service.place('localhost')))
+  const page = await installedPage(testbed, agent.url, pushManagerStub(service.subscription('localhost')))
   const deliver = await pushSender(page.context(), page)
   await page.getByRole('link', { name: 'Settings' }).click()
   await page.getByLabel('Enable notifications on this device').check()
@@ -88,7 +88,7 @@ test('notifies of a completed download, opens the torrent on a click and deletes
   await expect(page.getByRole('heading', { name: 'film.bin' })).toBeVisible()
 
   // The push service reports that the subscription is gone, so the agent must delete it.
-  service.answers.status = 410
+  service.nextResponse.status = 410
   await agent.run('add', await seeder.publishRandom('song.bin', 1 << 18))
   await service.message(2)
   await expect.poll(() => readFileSync(join(agent.dataDir, 'push.json'), 'utf8')).not.toContain(endpoint)

@@ -256,12 +256,12 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
   },
   propose: (w, n, c) => {
     const size = integerOption(c, 'size', 0)
-    return outcome(w.core.propose(n.handle, new TextEncoder().encode(c.words[1] ?? 'x'.repeat(size))))
+    return outcome(w.core.propose(n.handle, new TextEncoder().encode(c.args[1] ?? 'x'.repeat(size))))
   },
   conf: (w, n, c) => {
     const transition = c.options.get('transition') as 'auto' | undefined
     const context = new TextEncoder().encode(c.options.get('context') ?? '')
-    const change = { steps: parseSteps(c.words.slice(1)), transition: transition ?? 'auto', context } as const
+    const change = { steps: parseSteps(c.args.slice(1)), transition: transition ?? 'auto', context } as const
     return outcome(w.core.proposeConfChange(n.handle, change))
   },
   ready: (w, n) => {
@@ -314,7 +314,7 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
     return ''
   },
   read: (w, n, c) => {
-    w.core.readIndex(n.handle, new TextEncoder().encode(c.words[1]))
+    w.core.readIndex(n.handle, new TextEncoder().encode(c.args[1]))
     return ''
   },
   restart: (w, n, c) => {
@@ -353,7 +353,7 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
       const n = emptyNode(
         id,
         { index: 1, term: 1, confState, data: new Uint8Array() },
-        c.words.includes('readback'),
+        c.args.includes('readback'),
       )
       w.nodes.set(id, n)
       boot(w, n)
@@ -362,7 +362,7 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
   },
   // Adds nodes with no state, which wait for a leader to contact them.
   add: (w, c) => {
-    for (const word of c.words) {
+    for (const word of c.args) {
       const n = emptyNode(Number(word), null, false)
       w.nodes.set(n.id, n)
       boot(w, n)
@@ -370,7 +370,7 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
     return 'ok'
   },
   cut: (w, c) => {
-    for (const word of c.words) w.isolated.add(Number(word))
+    for (const word of c.args) w.isolated.add(Number(word))
     return ''
   },
   heal: (w) => {
@@ -379,7 +379,7 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
   },
   settle: (w, c) => {
     const lines = settle(w, integersOption(c, 'only'))
-    return c.words.includes('quietly') ? '' : lines.join('\n')
+    return c.args.includes('quietly') ? '' : lines.join('\n')
   },
   tick_all: (w, c) => {
     const lines: string[] = []
@@ -387,7 +387,7 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
       for (const n of w.nodes.values()) w.core.tick(n.handle)
       lines.push(...settle(w, []))
     }
-    return c.words.includes('quietly') ? '' : lines.join('\n')
+    return c.args.includes('quietly') ? '' : lines.join('\n')
   },
   drop: (w) => {
     const lines = w.network.map((m) => describeMessage(m.data))
@@ -396,9 +396,9 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
   },
   status: (w) => [...w.nodes.values()].map((n) => statusLine(w, n)).join('\n'),
   elect: (w, c) => {
-    w.core.campaign(node(w, Number(c.words[0])).handle)
+    w.core.campaign(node(w, Number(c.args[0])).handle)
     settle(w, [])
-    return statusLine(w, node(w, Number(c.words[0])))
+    return statusLine(w, node(w, Number(c.args[0])))
   },
 }
 
@@ -407,8 +407,8 @@ const runCommand = (w: World, c: Case): string => {
     const clusterCommand = worldCommands[c.command]
     if (clusterCommand !== undefined) return clusterCommand(w, c)
     const command = nodeCommands[c.command]
-    if (command === undefined) throw new Error(`${c.place}: unknown command ${c.command}`)
-    return command(w, node(w, Number(c.words[0])), c)
+    if (command === undefined) throw new Error(`${c.location}: unknown command ${c.command}`)
+    return command(w, node(w, Number(c.args[0])), c)
   } catch (e) {
     if (e instanceof RaftPanic) return `panic: ${e.message}`
     if (e instanceof Error && e.name === 'RaftError') return `error: ${e.message}`

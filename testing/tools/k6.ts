@@ -28,8 +28,8 @@ export function findK6(): string | undefined {
 }
 
 export const HOW_TO_GET_K6 =
-  'k6 is not here: install it (https://grafana.com/docs/k6/latest/set-up/install-k6/), name it by K6=PATH, ' +
-  'or let `npm run k6 -- --get` fetch it with micromamba (seconds), `--build` with Go (minutes)'
+  'k6 was not found. Install it (https://grafana.com/docs/k6/latest/set-up/install-k6/), set K6 to its path, ' +
+  'or run `npm run k6 -- --get` (needs micromamba) or `npm run k6 -- --build` (needs Go)'
 
 /**
  * Installs conda-forge's build, which may not be the latest version. Returns an error message, or undefined
@@ -37,7 +37,7 @@ export const HOW_TO_GET_K6 =
  */
 export function fetchK6(): string | undefined {
   const error = fetchPrograms(folder(), ['k6'])
-  return error === undefined ? undefined : `k6 cannot be fetched: ${error}`
+  return error === undefined ? undefined : `cannot install k6: ${error}`
 }
 
 /** Builds k6 with Go. Returns an error message, or undefined on success. */
@@ -58,8 +58,8 @@ export function buildK6(): string | undefined {
         CGO_ENABLED: '0',
       },
     })
-    if (go.error !== undefined) return `k6 cannot be built, Go does not run: ${go.error.message}`
-    return go.status === 0 ? undefined : `k6 cannot be built: go install ended with ${go.signal ?? go.status}`
+    if (go.error !== undefined) return `cannot run Go to build k6: ${go.error.message}`
+    return go.status === 0 ? undefined : `cannot build k6: go install exited with ${go.signal ?? go.status}`
   } finally {
     rmSync(own, { recursive: true, force: true })
   }

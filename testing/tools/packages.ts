@@ -47,7 +47,7 @@ export function webTorrentPackages(): Promise<string> {
 export async function anacrolixProgram(): Promise<string> {
   const version = ANACROLIX_VERSION
   const folder = await cached(`anacrolix-torrent-${version}`, async (folder) => {
-    process.stderr.write(`building anacrolix/torrent ${version} with go, once\n`)
+    process.stderr.write(`building anacrolix/torrent ${version} with Go for the tool cache\n`)
     // Disable cgo. The C implementation of uTP is not needed, and current compilers reject it.
     const env = { GOBIN: folder, CGO_ENABLED: '0' }
     build('go', ['install', `github.com/anacrolix/torrent/cmd/torrent@${version}`], env)
@@ -58,7 +58,9 @@ export async function anacrolixProgram(): Promise<string> {
 /** Builds rqbit without its web UI and returns its path. Rejects with the build's last error line. */
 export async function rqbitProgram(): Promise<string> {
   const folder = await cached(`rqbit-${RQBIT_VERSION}`, async (folder) => {
-    process.stderr.write(`building rqbit ${RQBIT_VERSION} with cargo, once: some ten minutes\n`)
+    process.stderr.write(
+      `building rqbit ${RQBIT_VERSION} with Cargo for the tool cache; this takes about ten minutes\n`,
+    )
     const features = ['--no-default-features', '--features', 'default-tls']
     const args = ['install', `rqbit@${RQBIT_VERSION}`, '--locked', '--root', folder, ...features]
     build('cargo', args, {})

@@ -116,22 +116,22 @@ class World {
       case 'publish':
         return this.publish(c)
       case 'published':
-        return c.words.map((swarm) => `${swarm} ${this.published(swarm)}`).join('\n')
+        return c.args.map((swarm) => `${swarm} ${this.published(swarm)}`).join('\n')
       case 'passkeys':
-        this.apply.apply(settingsEntry({ passkeys: c.words[0] as 'off' }))
+        this.apply.apply(settingsEntry({ passkeys: c.args[0] as 'off' }))
         return ''
       case 'passkey':
         return this.addPasskey(c)
       case 'revoke':
-        this.apply.apply(revokeEntry({ kind: 'passkey', name: c.words[0]! }))
+        this.apply.apply(revokeEntry({ kind: 'passkey', name: c.args[0]! }))
         return ''
       case 'totals':
         return credentialsOf(this.store, 'passkey').map(formatTotals).join('\n')
       case 'scrape':
-        return c.words.map((swarm) => `${swarm} ${this.counts(swarm)}`).join('\n')
+        return c.args.map((swarm) => `${swarm} ${this.counts(swarm)}`).join('\n')
       case 'allow':
       case 'deny': {
-        const [operation, ...swarms] = c.words
+        const [operation, ...swarms] = c.args
         const hashes = new Uint8Array(Int32Array.from(swarms.flatMap((s) => [...hashOf(s)])).buffer)
         this.apply.apply(
           accessEntry(c.command === 'allow' ? ALLOW : DENY, operation as AccessOperation, 0, hashes),
@@ -139,7 +139,7 @@ class World {
         return ''
       }
     }
-    throw new Error(`${c.place}: unknown command ${c.command}`)
+    throw new Error(`${c.location}: unknown command ${c.command}`)
   }
 
   private open(c: Case): string {
@@ -172,7 +172,7 @@ class World {
   }
 
   private addPasskey(c: Case): string {
-    const name = c.words[0]!
+    const name = c.args[0]!
     const spare = new Uint8Array(64).fill(1)
     const maxPeers = integerOption(c, 'peers', 0)
     this.apply.apply(addEntry({ kind: 'passkey', name, maxPeers, madeSeconds: 0, mark: 0, spare }))
@@ -194,7 +194,7 @@ class World {
   }
 
   private publish(c: Case): string {
-    const [swarm = '', ...flags] = c.words
+    const [swarm = '', ...flags] = c.args
     const before = this.store.counters()
     const metadata = {
       name: c.options.get('name') ?? '',
@@ -302,7 +302,7 @@ class World {
   }
 
   private announce(c: Case): string {
-    const [swarm = '', address = '', ...flags] = c.words
+    const [swarm = '', address = '', ...flags] = c.args
     const rest = [...flags]
     for (const [key, value] of c.options) rest.push(`${key}=${value}`)
     const kind = rest.includes('stopped') ? LEAVE : PUT

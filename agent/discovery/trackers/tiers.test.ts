@@ -72,8 +72,8 @@ class World {
 }
 
 const reply = (c: Case): Reply => {
-  if (c.words[1] === 'answers') return successReply(c)
-  if (c.words[1] === 'silent') return { kind: 'silent', reason: '' }
+  if (c.args[1] === 'answers') return successReply(c)
+  if (c.args[1] === 'silent') return { kind: 'silent', reason: '' }
   const retry = c.options.get('retry')
   return {
     ...{ kind: 'refused', reason: '' },
@@ -86,16 +86,16 @@ for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-'
     let world = new World(false, () => 0)
     const commands: Record<string, (c: Case) => void> = {
       torrent(c) {
-        world = new World(c.words.includes('private'), () => 0)
+        world = new World(c.args.includes('private'), () => 0)
         world.tiers.set(
           c.input.split('\n').map((line) => line.split(' ')),
           (url) => (url.startsWith('ws') ? 'no WebRTC' : null),
         )
       },
       tracker(c) {
-        const silent = c.words[1] === 'silent'
+        const silent = c.args[1] === 'silent'
         const afterMs = integerOption(c, 'after', silent ? 45_000 : 100)
-        world.behaviors.set(c.words[0]!, { reply: reply(c), afterMs })
+        world.behaviors.set(c.args[0]!, { reply: reply(c), afterMs })
       },
       stats(c) {
         world.stats = {
@@ -107,14 +107,14 @@ for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-'
       },
       advance(c) {
         world.sendDue()
-        world.advance(Number(c.words[0]) * 1000)
+        world.advance(Number(c.args[0]) * 1000)
       },
       completed() {
         world.stats = { ...world.stats, left: 0, peersWanted: 0 }
         world.tiers.completed()
         world.sendDue()
       },
-      isUnresponsive: (c) => void world.isUnresponsive.add(c.words[0]!),
+      isUnresponsive: (c) => void world.isUnresponsive.add(c.args[0]!),
       reannounce() {
         world.tiers.reannounce(world.clock.now())
         world.sendDue()

@@ -119,16 +119,16 @@ test('sends requests, retransmits them and fails over to other replicas', async 
       world = new World()
     },
     server(c) {
-      const server = world.server(c.words[0]!)
-      server.lost = integerOption(c, 'lost', c.words.includes('silent') ? 1e9 : 0)
+      const server = world.server(c.args[0]!)
+      server.lost = integerOption(c, 'lost', c.args.includes('silent') ? 1e9 : 0)
       server.rttMs = integerOption(c, 'round', server.rttMs)
       server.id = BigInt(integerOption(c, 'id', Number(server.id)))
       server.error = c.options.get('error') ?? ''
-      server.unreachable = c.words.includes('unreachable')
+      server.unreachable = c.args.includes('unreachable')
     },
-    send: (c) => void world.send(c.words),
-    isSameTracker: (c) => world.log(String(world.hosts.isSameTracker(c.words[0]!, c.words[1]!))),
-    advance: (c) => world.advance(Number(c.words[0]) * 1000),
+    send: (c) => void world.send(c.args),
+    isSameTracker: (c) => world.log(String(world.hosts.isSameTracker(c.args[0]!, c.args[1]!))),
+    advance: (c) => world.advance(Number(c.args[0]) * 1000),
   }
   await runCases(new URL('testdata/udp-requests.txt', import.meta.url), (c) => {
     commands[c.command]!(c)

@@ -114,7 +114,7 @@ async function run(options: Options): Promise<number> {
   process.stdout.write(`\n${machine()}\n${text}`)
   const result = {
     title: 'The peer agent beside others',
-    command: invocationOf('bench:agent'),
+    command: invocationOf('agent'),
     text,
     raw: results,
   }

@@ -311,7 +311,7 @@ async function main(args: string[]): Promise<number> {
     report(rows, watched, values.json)
     return 0
   } catch (error) {
-    process.stderr.write(`bench:calls: ${(error as Error).message}\n`)
+    process.stderr.write(`bench calls: ${(error as Error).message}\n`)
     return 1
   } finally {
     for (const { server } of targets) await server?.stop()

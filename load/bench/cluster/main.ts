@@ -120,7 +120,7 @@ async function run(options: Options): Promise<number> {
   process.stdout.write(`\n${machine()}\n${text}`)
   const result = {
     title: 'What replication costs',
-    command: invocationOf('bench:cluster'),
+    command: invocationOf('cluster'),
     text,
     raw: results,
   }

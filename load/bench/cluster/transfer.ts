@@ -42,7 +42,7 @@ export async function transferRow(
   })
   const [code] = (await once(child, 'close')) as [number | null]
   process.off('exit', end)
-  if (code !== 0) return `bench:transfer ended with ${code}`
+  if (code !== 0) return `the transfer benchmark exited with ${code}`
   const read = (start: string, pattern: RegExp): number[] =>
     lines
       .filter((line) => line.startsWith(start))

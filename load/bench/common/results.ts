@@ -29,9 +29,9 @@ const INTERNAL = ['--pinned', '--inside']
 /**
  * Returns the command line of this npm script run. Other checkouts are named by commit instead of by path.
  */
-export function invocationOf(script: string, args = process.argv.slice(2)): string {
+export function invocationOf(suite: string, args = process.argv.slice(2)): string {
   const shownArgs = args.map((arg, i) => (args[i - 1] === '--beside' ? `../skep-${commitOf(arg)}` : arg))
-  return [`npm run ${script} --`, ...shownArgs.filter((arg) => !INTERNAL.includes(arg))].join(' ')
+  return [`npm run bench -- ${suite}`, ...shownArgs.filter((arg) => !INTERNAL.includes(arg))].join(' ')
 }
 
 const commitOf = (tree: string): string =>

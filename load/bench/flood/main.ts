@@ -275,7 +275,7 @@ async function run(options: Options): Promise<number> {
   const lines = [table(HEAD, rows.map(cells), ['left', 'left']), ...missing.map((why) => `left out: ${why}`)]
   const text = lines.join('\n')
   process.stdout.write(`${machine()}\n${text}\n`)
-  const result = { title: 'Honest clients in a flood', command: invocationOf('bench:flood'), text, raw: rows }
+  const result = { title: 'Honest clients in a flood', command: invocationOf('flood'), text, raw: rows }
   if (options.save === true) log(`kept in ${saveResult('flood', result)}`)
   return rows.every((row) => row.name !== OURS || row.again || reached(row)) ? 0 : 1
 }

@@ -181,7 +181,7 @@ async function run(options: Options): Promise<number> {
       const raw = { sizes, shapes, joins, line }
       const pictures = { 'growth.svg': picture }
       say(
-        `kept in ${saveResult('growth', { title: 'How a tracker grows', command: invocationOf('bench:growth'), text, raw, pictures })}`,
+        `kept in ${saveResult('growth', { title: 'How a tracker grows', command: invocationOf('growth'), text, raw, pictures })}`,
       )
     }
     return [...sizes, ...shapes].some(({ failed }) => failed !== undefined) ? 1 : 0

@@ -165,7 +165,7 @@ async function main(args: string[]): Promise<number> {
     report(rounds, script === null ? 'the built-in generator' : 'wrk', values.json)
     return 0
   } catch (error) {
-    process.stderr.write(`bench:http: ${(error as Error).message}\n`)
+    process.stderr.write(`bench http: ${(error as Error).message}\n`)
     return 1
   } finally {
     for (const server of new Set(targets.map((target) => target.server))) await server?.stop()

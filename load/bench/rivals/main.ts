@@ -110,7 +110,7 @@ async function run(options: Options): Promise<number> {
   const raw = { results, goals: reached, missing }
   if (options.save === true)
     say(
-      `kept in ${saveResult('rivals', { title: 'Ours beside other trackers', command: invocationOf('bench:rivals'), text, raw })}`,
+      `kept in ${saveResult('rivals', { title: 'Ours beside other trackers', command: invocationOf('rivals'), text, raw })}`,
     )
   if (options.json !== undefined)
     writeFileSync(

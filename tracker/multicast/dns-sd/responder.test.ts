@@ -86,7 +86,7 @@ test('probes, announces, defends and releases names, and responds to queries', a
     now = until
     return lines
   }
-  await runCases(new URL('testdata/responder.txt', import.meta.url), ({ command, words, options, input }) => {
+  await runCases(new URL('testdata/responder.txt', import.meta.url), ({ command, args, options, input }) => {
     const more = Number(options.get('run-ms') ?? 0)
     if (command === 'new') {
       responder = new Responder(() => 0.5)
@@ -100,9 +100,9 @@ test('probes, announces, defends and releases names, and responds to queries', a
               { message: read(input), address: '10.0.0.9', port: Number(options.get('from') ?? 5353) },
               now,
             )
-          : words[0] === undefined
+          : args[0] === undefined
             ? []
-            : responder.advertise(replica(words[0], Number(options.get('port') ?? 8168)), now)
+            : responder.advertise(replica(args[0], Number(options.get('port') ?? 8168)), now)
     return [...output.map((item) => `${now} ms ${show(item).join('\n')}`), ...run(now + more)].join('\n')
   })
 })

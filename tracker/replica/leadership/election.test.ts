@@ -15,7 +15,7 @@ test('election timing (testdata/election.txt)', async () => {
     switch (c.command) {
       case 'ranks': {
         const leader = integerOption(c, 'leader', 0)
-        const preference = (id: number): number => (c.words.includes('all-equal') ? 0 : id)
+        const preference = (id: number): number => (c.args.includes('all-equal') ? 0 : id)
         const rank = (id: number): string => `${id}: ${rankOf({ id, voters, leader, preference })}`
         return integersOption(c, 'of').map(rank).join('\n')
       }
@@ -24,7 +24,7 @@ test('election timing (testdata/election.txt)', async () => {
           { tickMs: integerOption(c, 'tick'), electionTicks: integerOption(c, 'ticks') },
           at,
         )
-        if (c.words.includes('fresh')) election.skipInitialTimeout(at)
+        if (c.args.includes('fresh')) election.skipInitialTimeout(at)
         return ''
       case 'reset-timer':
         election.resetTimer(at)
@@ -42,7 +42,7 @@ test('election timing (testdata/election.txt)', async () => {
           .join('\n')
       }
       default:
-        throw new Error(`${c.place}: unknown command ${c.command}`)
+        throw new Error(`${c.location}: unknown command ${c.command}`)
     }
   })
 })

@@ -128,8 +128,8 @@ const cluster = (c: Case): World => {
   const outgoing = c.options.get('joint') === undefined ? [] : [...voters]
   return {
     self,
-    isLeader: !c.words.includes('follower'),
-    leader: c.words.includes('leaderless') ? 0 : self,
+    isLeader: !c.args.includes('follower'),
+    leader: c.args.includes('leaderless') ? 0 : self,
     confState: {
       voters,
       learners,
@@ -140,9 +140,9 @@ const cluster = (c: Case): World => {
     directory: { members, removed: [] },
     target,
     max: integerOption(c, 'max', 5),
-    autoPromote: !c.words.includes('operator'),
+    autoPromote: !c.args.includes('operator'),
     index: 100,
-    desiredNumbers: c.words.includes('old') ? null : desiredNumbers,
+    desiredNumbers: c.args.includes('old') ? null : desiredNumbers,
   }
 }
 
@@ -174,15 +174,15 @@ const requestOf = (c: Case): MembershipRequest => {
     return {
       kind: 'add',
       id: integerOption(c, 'id'),
-      name: c.words[0] ?? '',
-      address: c.options.get('address') ?? `${c.words[0]}.example:5560`,
-      ...(c.words.includes('learner') ? { learner: true } : {}),
+      name: c.args[0] ?? '',
+      address: c.options.get('address') ?? `${c.args[0]}.example:5560`,
+      ...(c.args.includes('learner') ? { learner: true } : {}),
       ...(c.options.has('request-number') ? { number: integerOption(c, 'request-number') } : {}),
     }
-  if (c.command === 'remove') return { kind: 'remove', target: c.words[0]! }
-  if (c.command === 'transfer') return { kind: 'transfer', to: c.words[0] ?? '' }
-  if (c.command === 'promote' || c.command === 'demote') return { kind: c.command, target: c.words }
-  throw new Error(`${c.place}: unknown command ${c.command}`)
+  if (c.command === 'remove') return { kind: 'remove', target: c.args[0]! }
+  if (c.command === 'transfer') return { kind: 'transfer', to: c.args[0] ?? '' }
+  if (c.command === 'promote' || c.command === 'demote') return { kind: c.command, target: c.args }
+  throw new Error(`${c.location}: unknown command ${c.command}`)
 }
 
 const FOLDER = new URL('testdata/', import.meta.url)
@@ -194,7 +194,7 @@ for (const file of readdirSync(FOLDER))
         world = cluster(c)
         return 'ok'
       }
-      if (world === null) throw new Error(`${c.place}: no cluster yet`)
+      if (world === null) throw new Error(`${c.location}: no cluster yet`)
       if (c.command === 'numbers') return numbersText(world)
       if (c.command === 'request-number') {
         for (const [name, number] of c.options)
@@ -208,8 +208,8 @@ for (const file of readdirSync(FOLDER))
             ? planMembershipChange(viewOf(world))
             : decideRequest(viewOf(world), requestOf(c)),
         )
-      const member = world.directory.members.find((m) => String(m.id) === c.words[0] || m.name === c.words[0])
-      const id = member?.id ?? Number(c.words[0])
+      const member = world.directory.members.find((m) => String(m.id) === c.args[0] || m.name === c.args[0])
+      const id = member?.id ?? Number(c.args[0])
       const lag = c.options.get('lag') ?? '0'
       const silent = c.options.get('silent') ?? '100'
       world.target.set(id, {
