@@ -25,7 +25,7 @@ export type PushOptions = {
   readonly checkAddress: (address: string, host: string, port: number) => string | null
 }
 
-/** `gone`: the subscription has ended. `later`: a temporary failure that can be retried. */
+/** `expired`: the subscription has ended. `retry`: a temporary failure that can be retried. */
 export type PushResult =
   | { readonly kind: 'sent' }
   | { readonly kind: 'expired' }

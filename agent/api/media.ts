@@ -72,7 +72,7 @@ export class Media {
   }
 
   /**
-   * Returns a signed URL, which is valid until it expires or `holder` is revoked. Throws a command error if
+   * Returns a signed URL, which is valid until it expires or `principal` is revoked. Throws a command error if
    * the file is unknown or unreadable.
    */
   urlOf(infoHash: string, file: number, principal: Principal): MediaUrl {

@@ -40,7 +40,7 @@ export type RelaySessionOptions = {
   readonly name: string
   readonly devices: Devices
   readonly now: () => number
-  /** See `ControlServer.enter`. */
+  /** See `ControlServer.attach`. */
   readonly attach: (principal: Principal, socket: Socket) => ConnectionHandlers
 }
 
@@ -56,7 +56,7 @@ export class RelaySession {
   isEnded = false
   private readonly firstMessageTimer: NodeJS.Timeout
 
-  /** `first` is a `TO` byte followed by the client's handshake message. */
+  /** `first` is a `TARGET` byte followed by the client's handshake message. */
   constructor(first: Uint8Array, options: RelaySessionOptions, send: (kind: number, body: Uint8Array) => void) {
     this.options = options
     this.send = send

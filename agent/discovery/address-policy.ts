@@ -97,7 +97,7 @@ export function isNeighbor(address: string, networks: readonly Network[] = ownNe
 /** Maximum number of addresses used per name. */
 const MAX_ADDRESSES = 16
 
-/** Creates the policy. `named` is passed to `Reach.name`. The other parameters are for tests. */
+/** Creates the policy. `allowedUrls` is passed to `AddressPolicy.allow`. The other parameters are for tests. */
 export function newAddressPolicy(
   allowedUrls: readonly string[],
   networks: () => readonly Network[] = ownNetworks,

@@ -1,5 +1,5 @@
 // Fetches a small HTTP(S) response from an untrusted server, such as a tracker response or a .torrent file.
-// Size (also after decompression), time and redirects are limited. `Reach` checks every hop against SSRF, and
+// Size (also after decompression), time and redirects are limited. `AddressPolicy` checks every hop against SSRF, and
 // the checked address is the one that is dialed. If an address is slow, the next one is tried in parallel.
 // Rejects other protocols and redirects from HTTPS to HTTP.
 

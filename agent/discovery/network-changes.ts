@@ -30,7 +30,7 @@ export class NetworkChangeDetector {
   }
 }
 
-/** Calls `moved` after a suspend or address change. Returns a function that stops watching. */
+/** Calls `addressChanged` after a suspend or address change. Returns a function that stops watching. */
 export function watchNetworkChanges(addressChanged: () => void): () => void {
   const moves = new NetworkChangeDetector()
   const poll = async (): Promise<void> => {

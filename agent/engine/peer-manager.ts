@@ -92,7 +92,7 @@ export class PeerManager {
     this.resources.self.port = await this.connectionManager.listen(host, port)
   }
 
-  /** Starts the metadata download for a magnet link. The result is delivered through `options.on`. */
+  /** Starts the metadata download for a magnet link. The result is delivered through `options.events`. */
   openMagnet(options: MagnetOptions): MetadataDownload {
     const magnet = new MetadataDownload(options, this.resources)
     this.magnets.add(magnet)

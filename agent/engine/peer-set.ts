@@ -79,7 +79,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     this.endStep(nowMs)
   }
 
-  /** Starts a step and returns the current time. Events are queued until `end`. */
+  /** Starts a step and returns the current time. Events are queued until `endStep`. */
   protected beginStep(): number {
     this.stepping = true
     return performance.now()

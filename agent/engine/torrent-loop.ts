@@ -49,7 +49,7 @@ export type RunOptions = StoreOptions & {
 export type RunEvents = {
   /** All wanted pieces are downloaded and written. */
   onComplete(): void
-  /** The last missing piece of the whole torrent was written. `complete` follows after the read-back. */
+  /** The last missing piece of the whole torrent was written. `onComplete` follows after the read-back. */
   onAllDownloaded?(): void
   /** Another program has changed or removed a file. The torrent must be closed and opened again. */
   onFileChanged?(): void
@@ -147,7 +147,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   /**
-   * Sets file priorities as in `RunOptions.wanted`. Rejects if data cannot be restored from the parts file.
+   * Sets file priorities as in `RunOptions.filePriorities`. Rejects if data cannot be restored from the parts file.
    */
   async setFilePriorities(files: readonly number[] | null): Promise<void> {
     const skipped = new Set(files?.flatMap((priority, file) => (priority === 0 ? [file] : [])))

@@ -6,7 +6,7 @@ import type { PeerNumber } from '../torrent/state/events.ts'
 
 /** The piece memory that a torrent provides for incoming blocks. */
 export type BlockSink = {
-  /** The buffer that the offsets returned by `place` refer to. */
+  /** The buffer that the offsets returned by `offsetFor` refer to. */
   readonly memory: Buffer
   /**
    * Returns how to receive a block. 0: discard it, since it was not requested from this peer. 1: write it in

@@ -15,7 +15,7 @@ export type HandshakeCallbacks<T> = {
   lookup(infoHash: Uint8Array): { readonly handshake: Handshake; readonly torrent: T } | null
   /** Called when the handshake is complete. It must set the transport's next listener before it returns. */
   onHandshake(transport: PeerTransport, remote: Handshake, torrent: T): void
-  /** `hungUp` is true if the peer closed the connection without sending anything. */
+  /** `closedEarly` is true if the peer closed the connection without sending anything. */
   failed(reason: string, closedEarly: boolean): void
 }
 

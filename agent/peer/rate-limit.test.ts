@@ -8,7 +8,7 @@ import { RateLimiter, Bucket } from './rate-limit.ts'
 const SECONDS = 10
 const BLOCK_BYTES = 16 * 1024
 
-/** Returns the average bytes per second over ten seconds, with timers up to `lateMs` late. */
+/** Returns the average bytes per second over ten seconds, with timers up to `timerDelayMs` late. */
 function spent(limiter: RateLimiter, timerDelayMs: number): number {
   const random = new Random(1)
   let bytes = 0

@@ -75,7 +75,7 @@ export class UploadQueue {
     return found
   }
 
-  /** Empties the queue, calling `each` for every request. */
+  /** Empties the queue, calling `visit` for every request. */
   clear(visit: (piece: number, begin: number, length: number) => void): void {
     this.queue.forEach((piece, begin, length) => {
       visit(piece, begin, length)

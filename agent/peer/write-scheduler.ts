@@ -15,7 +15,7 @@ export type Sender = {
    * Sends rate-limited traffic. Returns the milliseconds to wait for the limit, or 0 if no limit is blocking.
    */
   sendRateLimited(nowMs: number): number
-  /** True if the last `transfer` sent anything. */
+  /** True if the last `sendRateLimited` sent anything. */
   readonly madeProgress: boolean
   /** True while the sender is scheduled for the next flush. */
   isScheduled: boolean

@@ -97,7 +97,7 @@ export function watchSwarm(
   return { infoHashes: [], isPrivate, trackers: () => views, completed: () => {}, updateTrackers: () => {}, stop }
 }
 
-/** Pings the DHT nodes that a .torrent file lists (BEP 5), as far as `Reach` allows their addresses. */
+/** Pings the DHT nodes that a .torrent file lists (BEP 5), as far as `AddressPolicy` allows their addresses. */
 export function addDhtNodes(
   { dht, addressPolicy }: SessionContext,
   torrent: Pick<Metainfo, 'private'> & Partial<Pick<Metainfo, 'nodes'>>,

@@ -49,7 +49,7 @@ export type TorrentSource = {
 type Source = Extract<Command, { command: 'add' }>['source']
 
 /**
- * Resolves a source. `reach` returns the address policy for a user-supplied URL. Rejects if the source is
+ * Resolves a source. `addressPolicy` returns the address policy for a user-supplied URL. Rejects if the source is
  * invalid or cannot be downloaded.
  */
 export async function findSource(

@@ -106,7 +106,7 @@ export class TorrentHandle {
   private recheck: { readonly overwrite: boolean } | null
   /** True if the torrent must be reopened to check or move its files, whether it is running or paused. */
   private needsReopen: boolean
-  /** Bytes transferred in this run as of the last `keepCounts` call. */
+  /** Bytes transferred in this run as of the last `saveCounters` call. */
   private countedBytes = 0
   /** Tail of the queue that serializes lifecycle operations. */
   private queue: Promise<void> = Promise.resolve()
@@ -292,7 +292,7 @@ export class TorrentHandle {
     }
   }
 
-  /** Enters the state `checking`. The caller leaves it by clearing `opening`. */
+  /** Enters the state `checking`. The caller leaves it by clearing `operation`. */
   private beginOperation(): Required<Operation> {
     this.operation = new AbortController()
     this.checkProgress = 0
@@ -368,7 +368,7 @@ export class TorrentHandle {
   }
 
   /**
-   * Shares a queue with `settle`, so the first of several sources wins. `accepted` is called only for that
+   * Shares a queue with `reconcile`, so the first of several sources wins. `accepted` is called only for that
    * source.
    */
   private setMetadata(

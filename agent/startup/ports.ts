@@ -15,7 +15,7 @@ export type Port = {
 }
 
 /**
- * Calls `open` with the port, or with 0 if a default port is taken. Rejects with `PortTaken` if there is no
+ * Calls `open` with the port, or with 0 if a default port is taken. Rejects with `PortInUseError` if there is no
  * fallback.
  */
 export async function openPort<T>(

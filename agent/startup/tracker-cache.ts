@@ -21,7 +21,7 @@ export type TrackerCache = Saved & {
   onTiers(tiers: AnnounceTiers): void
 }
 
-/** Loads the cache. `named` lists the announce URLs that the user configured. */
+/** Loads the cache. `configuredUrls` lists the announce URLs that the user configured. */
 export async function openTrackerCache(
   dataDir: string,
   configuredUrls: readonly string[],

@@ -27,7 +27,7 @@ const SAVE_COMPLETE_MS = 500
  */
 export type StoreEvents = {
   /**
-   * The result of `verify`. If `ok`, the piece has been written. `sums` holds a 20-byte hash per block, if
+   * The result of `verify`. If `ok`, the piece has been written. `hashes` holds a 20-byte hash per block, if
    * requested or if the piece failed.
    */
   onVerified(piece: number, ok: boolean, hashes: Uint8Array | null): void
@@ -37,7 +37,7 @@ export type StoreEvents = {
   onPieceLost(piece: number, reason: string): void
   /**
    * Disk access fails, for example because the disk is full, missing or not writable. Pending operations wait
-   * until `ready`.
+   * until `onDiskReady`.
    */
   onDiskError(reason: string): void
   onDiskReady(): void
@@ -144,13 +144,13 @@ export class Store implements MemoryConsumer {
 
   /**
    * Returns the offset in `Disk.memory` for the piece's byte at `begin`. Returns -1 if memory is full; retry
-   * after `Disk.onRoom`.
+   * after `Disk.onMemoryAvailable`.
    */
   offsetFor(piece: number, begin: number): number {
     return this.pieceBuffers.offsetFor(piece, begin)
   }
 
-  /** Marks a block as completely received at the offset that `place` returned. */
+  /** Marks a block as completely received at the offset that `offsetFor` returned. */
   onBlockReceived(piece: number, begin: number): void {
     this.pieceBuffers.onBlockReceived(piece, begin)
   }
@@ -160,7 +160,7 @@ export class Store implements MemoryConsumer {
     this.pieceBuffers.onBlockAbandoned(piece, begin)
   }
 
-  /** Verifies a piece whose blocks have all been received. The result arrives as a `verified` event. */
+  /** Verifies a piece whose blocks have all been received. The result arrives as a `onVerified` event. */
   verify(piece: number, withHashes = false): void {
     this.pieceBuffers.verify(piece, withHashes).then(
       ({ ok, blockHashes: hashes }) => {
@@ -190,7 +190,7 @@ export class Store implements MemoryConsumer {
   }
 
   /**
-   * Reads a range into the cache, then emits `loaded` or `lost`. Adjacent requests from the same event loop
+   * Reads a range into the cache, then emits `onLoaded` or `onPieceLost`. Adjacent requests from the same event loop
    * iteration are merged.
    */
   load(piece: number, begin: number, length: number): void {

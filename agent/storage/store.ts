@@ -92,8 +92,8 @@ async function openIdle({ layout, ledger, disk, verifier }: TorrentData, events:
 }
 
 /**
- * Opens the torrent's files below the directory `root`. Calls `on.buffers` before it resolves. Rejects with
- * `DataUnavailable` if files are missing or published files have changed.
+ * Opens the torrent's files below the directory `root`. Calls `events.setMaxPartialPieces` before it resolves. Rejects with
+ * `DataUnavailableError` if files are missing or published files have changed.
  */
 export async function openStore(
   contents: Contents,

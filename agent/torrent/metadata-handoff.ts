@@ -9,7 +9,7 @@ import type { Metadata } from './metadata.ts'
 import { step } from './step.ts'
 import type { Torrent } from './state/torrent.ts'
 
-/** Transfers the peers, which keep their numbers. `m` must not receive any more events. */
+/** Transfers the peers, which keep their numbers. `metadata` must not receive any more events. */
 export function transferPeers(metadata: Metadata, t: Torrent, nowMs: number, effects: Effects): void {
   t.candidates.inherit(metadata.candidates)
   // The first message has already been sent, so announce our pieces with `have` instead of a bitfield.

@@ -38,7 +38,7 @@ const STATE_CHANGE_COST = 50
 
 /**
  * Returns how to receive an incoming block.
- * - 0: it was not requested from this peer. Discard it and send an `unasked` event.
+ * - 0: it was not requested from this peer. Discard it and send an `unrequested-block` event.
  * - 1: write it directly into the piece buffer.
  * - 2: stage it first, because another peer may be writing the same block.
  *

@@ -45,8 +45,8 @@ export type PublishOptions = {
 }
 
 /**
- * The scan state of an entry. `look` is its fingerprint, `looks` counts the scans since it last changed, and
- * `done` is true once this version was published.
+ * The scan state of an entry. `look` is its fingerprint, `scans` counts the scans since it last changed, and
+ * `isHandled` is true once this version was published.
  */
 type ScannedEntry = {
   readonly look: string | Error

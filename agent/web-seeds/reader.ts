@@ -84,7 +84,7 @@ export class Reader {
     this.host = new URL(options.url).hostname
   }
 
-  /** Copies a stretch to `into` at `stretch.atBytes`. Rejects with `FileError` or `ServerError`. */
+  /** Copies a file range to `into` at `range.atBytes`. Rejects with `FileError` or `ServerError`. */
   async read({ file, fromBytes, lengthBytes, atBytes }: FileRange, into: Buffer): Promise<void> {
     const end = fromBytes + lengthBytes
     try {

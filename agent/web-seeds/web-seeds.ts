@@ -24,7 +24,7 @@ export type WebSeedHost = {
   /** True if the torrent is running and still needs pieces. */
   readonly needsPieces: boolean
   readonly torrent: Torrent
-  /** The peer number that `met` assigned most recently. */
+  /** The peer number that `onHandshake` assigned most recently. */
   readonly lastPeer: PeerNumber
   admits(address: string): boolean
   limitersOf(address: string): PeerLimiters

@@ -22,7 +22,7 @@ export type ReadText =
   | { readonly kind: 'text'; readonly text: string; readonly stamp: string; readonly ownership: FileOwnership }
   /** The file has not changed since the given stamp. */
   | { readonly kind: 'unchanged' }
-  /** An error. `passes` is true if it may be transient. */
+  /** An error. `isTransient` is true if it may be transient. */
   | { readonly kind: 'error'; readonly error: string; readonly isTransient: boolean }
   | { readonly kind: 'stopped' }
 
@@ -51,7 +51,7 @@ export class SettledFile {
   }
 
   /**
-   * Returns the contents once the file has settled, or `same` if its stamp still equals `seen`. Never
+   * Returns the contents once the file has settled, or `unchanged` if its stamp still equals `lastStamp`. Never
    * rejects.
    */
   text(signal: AbortSignal, lastStamp = ''): Promise<ReadText> {
@@ -176,7 +176,7 @@ type Read = {
 }
 
 /**
- * Reads until EOF, because some special files report size 0 and never end. `whole` is true if the file did
+ * Reads until EOF, because some special files report size 0 and never end. `isComplete` is true if the file did
  * not change meanwhile.
  */
 async function readFileOnce(path: string, maxBytes: number): Promise<Read> {

@@ -7,7 +7,7 @@ import type { Duplex } from 'node:stream'
 import { connect, type TLSSocket } from 'node:tls'
 
 /**
- * `known` returns the pinned PEM certificates and is called for each connection. Only the first certificate
+ * `pinnedCertificates` returns the pinned PEM certificates and is called for each connection. Only the first certificate
  * of a chain counts.
  */
 export const pinnedAgent = (pinnedCertificates: () => readonly string[], options: AgentOptions): Agent =>

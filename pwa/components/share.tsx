@@ -12,14 +12,14 @@ import { Switch } from './switch.tsx'
 export function Share({ infoHash, name }: { infoHash: string; name: string }) {
   const t = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
-  const [{ magnet, ticketsLeftOut, passkeys: tickets }, setExport] = useState({
+  const [{ magnet, omittedTrackersCount, passkeys }, setExport] = useState({
     magnet: '',
-    ticketsLeftOut: 0,
+    omittedTrackersCount: 0,
     passkeys: false,
   })
-  const load = async (passkeys: boolean): Promise<void> => {
-    const exported = (await send({ command: 'export', torrent: infoHash, passkeys })) as Exported
-    setExport({ ...exported, passkeys })
+  const load = async (withPasskeys: boolean): Promise<void> => {
+    const exported = (await send({ command: 'export', torrent: infoHash, passkeys: withPasskeys })) as Exported
+    setExport({ ...exported, passkeys: withPasskeys })
   }
   const open = async (): Promise<void> => {
     await load(false)
@@ -44,14 +44,14 @@ export function Share({ infoHash, name }: { infoHash: string; name: string }) {
             aria-label={t.magnet}
             onFocus={(e) => e.currentTarget.select()}
           />
-          {(tickets || ticketsLeftOut > 0) && (
+          {(passkeys || omittedTrackersCount > 0) && (
             <>
               <Switch
                 name={lazy.withPasskeys}
-                on={tickets}
+                on={passkeys}
                 onChange={(on) => void load(on).catch(showCommandError)}
               />
-              <p class="hint">{tickets ? lazy.passkeysIncluded : lazy.trackersOmitted(ticketsLeftOut)}</p>
+              <p class="hint">{passkeys ? lazy.passkeysIncluded : lazy.trackersOmitted(omittedTrackersCount)}</p>
             </>
           )}
           <div class="actions">

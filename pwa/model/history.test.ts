@@ -78,12 +78,12 @@ test('detects two leaders in a term, a decreasing commit index and diverging tab
   assert.deepEqual(stillHealthy.verdicts, { oneLeader: 'passed', monotonicCommit: 'passed', sameTable: 'passed' })
   // After a restart, a replica replays its log and may report a lower commit index.
   const restarted = checkInvariants(stillHealthy, poll({ isLeader: true, commit: 9, up: 12 }, { commit: 2, up: 1 }), [])
-  assert.equal(restarted.verdicts.forward, 'passed')
+  assert.equal(restarted.verdicts.monotonicCommit, 'passed')
 
   const twoLeaders = checkInvariants(stillHealthy, poll({ isLeader: true, up: 12 }, { isLeader: true, up: 12 }), [])
   assert.equal(twoLeaders.verdicts.oneLeader, 'failed')
   const regressed = checkInvariants(stillHealthy, poll({ isLeader: true, commit: 9, up: 12 }, { commit: 8, up: 12 }), [])
-  assert.equal(regressed.verdicts.forward, 'failed')
+  assert.equal(regressed.verdicts.monotonicCommit, 'failed')
   const other = checkInvariants(
     stillHealthy,
     poll({ isLeader: true, commit: 9, up: 12 }, { commit: 9, up: 12, peers: 4 }),

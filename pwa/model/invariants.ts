@@ -7,7 +7,7 @@ import type { LeaderTerm } from './elections.ts'
 
 export const INVARIANTS = ['oneLeader', 'monotonicCommit', 'sameTable'] as const
 export type InvariantName = (typeof INVARIANTS)[number]
-/** A `broken` verdict is permanent. */
+/** A `failed` verdict is permanent. */
 export type Verdict = 'passed' | 'failed' | 'unknown'
 
 /** The verdicts so far and the last poll. */

@@ -6,9 +6,9 @@ export type Tab = (typeof TABS)[number]
 
 export type Route =
   | { readonly screen: 'transfers' | 'settings' | 'publish' | 'agents' }
-  /** `one` is the selected replica's name or swarm's infohash, or empty for the list. */
+  /** `selected` is the selected replica's name or swarm's infohash, or empty for the list. */
   | { readonly screen: 'cluster'; readonly part: 'replicas' | 'swarms'; readonly selected: string }
-  /** `given` is a magnet link or URL to prefill. */
+  /** `prefill` is a magnet link or URL to prefill. */
   | { readonly screen: 'add'; readonly prefill: string }
   | { readonly screen: 'torrent'; readonly infoHash: string; readonly tab: Tab }
 

@@ -8,8 +8,8 @@ import type { PairedAgent } from '../storage/indexed-db.ts'
 export type PairingResult = PairedAgent | { readonly refused: PairingRefusal | 'unreachable' }
 
 /**
- * Redeems a pairing code. `given` is `CODE`, or `CODE.KEY` for an agent behind a relay. `known` lists the
- * agents already paired, so that pairing again keeps the same device. `away` is true if a tracker serves this
+ * Redeems a pairing code. `codeAndKey` is `CODE`, or `CODE.KEY` for an agent behind a relay. `known` lists the
+ * agents already paired, so that pairing again keeps the same device. `isServedByTracker` is true if a tracker serves this
  * origin.
  */
 export async function redeemPairingCode(

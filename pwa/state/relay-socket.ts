@@ -60,7 +60,7 @@ class RelayedSocket implements Socket {
   private readonly handshakeTimer: number
 
   /**
-   * `first` is the first encrypted message. `home` is this browser's token for the agent that served the web
+   * `first` is the first encrypted message. `ownToken` is this browser's token for the agent that served the web
    * UI and proxies to its cluster, or null if the cluster served it directly.
    */
   constructor({ message, finish }: ClientHandshake, first: string, ownToken: string | null) {
@@ -119,7 +119,7 @@ class RelayedSocket implements Socket {
   }
 }
 
-/** Connects to an agent by its public key, in the format of `keyText`. */
+/** Connects to an agent by its public key, in the format of `encodeKey`. */
 export const dial = (key: string, token: string, ownToken: string | null): Socket =>
   new RelayedSocket(keyHandshake(decodeKey(key)!), token, ownToken)
 

@@ -7,7 +7,7 @@ import { visibleTorrents } from './store.ts'
 export const selectedTorrents = signal<ReadonlySet<string> | null>(null)
 let last = ''
 
-/** Toggles a torrent. With `through`, selects the visible range from the last clicked torrent to this one. */
+/** Toggles a torrent. With `selectRange`, selects the visible range from the last clicked torrent to this one. */
 export function toggleSelected(infoHash: string, selectRange = false): void {
   const now = new Set(selectedTorrents.value)
   const bounds = [visibleTorrents.value.indexOf(last), visibleTorrents.value.indexOf(infoHash)].sort((a, b) => a - b)

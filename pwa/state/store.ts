@@ -119,7 +119,7 @@ export const triedCode = signal('')
 
 /**
  * Starts pairing if the fragment has a code, and otherwise returns false. The outcome appears in `linkState`
- * and `refusal`.
+ * and `rejectionReason`.
  */
 export function pairFromFragment(fragment: string): boolean {
   const code = pairingCodeIn(fragment)

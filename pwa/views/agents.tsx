@@ -14,7 +14,7 @@ export function Agents() {
   const t = messages.value
   const [known, setKnown] = useState<readonly PairedAgent[]>([])
   const [origins, setOrigins] = useState<readonly string[]>([])
-  const [said, setInput] = useState('')
+  const [entered, setEntered] = useState('')
   const [problem, setProblem] = useState('')
   const refresh = (): void => void agents().then(setKnown)
   useEffect(refresh, [])
@@ -25,7 +25,7 @@ export function Agents() {
   }
   const add = async (event: Event): Promise<void> => {
     event.preventDefault()
-    const text = said.trim()
+    const text = entered.trim()
     const url = addressIn(text)
     const relayCode = relayCodeIn(text, url)
     // An agent behind a relay can be paired from here if this origin leads to a cluster.
@@ -62,13 +62,13 @@ export function Agents() {
         <label>
           {t.agentAddress}
           <input
-            value={said}
+            value={entered}
             required
             inputMode="url"
             autocomplete="off"
             autocapitalize="off"
             spellcheck={false}
-            onInput={({ currentTarget }) => setInput(currentTarget.value)}
+            onInput={({ currentTarget }) => setEntered(currentTarget.value)}
           />
         </label>
         <p class="problem" role="alert">

@@ -11,10 +11,10 @@ const TOKEN = /^[\w-]{32,}$/
 
 export function Pairing() {
   const t = messages.value
-  const [said, setInput] = useState(rejectionReason.value === 'unreachable' ? triedCode.value : '')
+  const [entered, setEntered] = useState(rejectionReason.value === 'unreachable' ? triedCode.value : '')
   const submit = (event: Event): void => {
     event.preventDefault()
-    const text = said.trim()
+    const text = entered.trim()
     rejectionReason.value = null
     if (TOKEN.test(text)) void pair({ id: 'own', name: '', token: text })
     else if (readPairingCode(text) === null) rejectionReason.value = 'wrong'
@@ -28,13 +28,13 @@ export function Pairing() {
         {t.pairingCode}
         <input
           class="code-input"
-          value={said}
+          value={entered}
           required
           autocomplete="off"
           autocapitalize="characters"
           spellcheck={false}
           aria-describedby="problem"
-          onInput={({ currentTarget }) => setInput(currentTarget.value)}
+          onInput={({ currentTarget }) => setEntered(currentTarget.value)}
         />
       </label>
       <p id="problem" class="problem" role="alert">

@@ -13,7 +13,7 @@ import { agent, allLabels, filterCounts, selection, visibleTorrents } from '../s
 const ROW_REM = 5.25
 const loadBulkActions = async () => (await import('./bulk-actions.tsx')).BulkActions
 
-/** `beside` is true when a torrent is shown next to the list and provides the main heading. */
+/** `isSplitView` is true when a torrent is shown next to the list and provides the main heading. */
 export function Transfers({ isSplitView = false }: { isSplitView?: boolean }) {
   const t = messages.value
   const keys = visibleTorrents.value

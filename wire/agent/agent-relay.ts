@@ -6,15 +6,15 @@
 // The agent connects with the subprotocol `AGENT_PROTOCOL` and sends its public key. The replica starts a
 // Noise handshake to that key (wire/crypto/noise.ts), and the agent's response proves possession. Each later message is a
 // frame of u8 type, u32 channel and body:
-//   open   to the agent: a new client. The body is the client's first message
-//   data   both directions
-//   end    both directions: u16 code and reason text, as in a WebSocket close frame
-//   plate  from the agent: nameplate (prefix) of the current pairing code, or empty
-//   beat   to the agent: periodic heartbeat
+//   open       to the agent: a new client. The body is the client's first message
+//   data       both directions
+//   end        both directions: u16 code and reason text, as in a WebSocket close frame
+//   nameplate  from the agent: prefix of the current pairing code, or empty
+//   heartbeat  to the agent, periodically
 //
-// A client connects with the web UI's subprotocol. Its first message starts with a `TO` byte:
+// A client connects with the web UI's subprotocol. Its first message starts with a `TARGET` byte:
 // - `key`: the agent's 32-byte public key, then a Noise handshake message.
-// - `plate`: the nameplate, then the session ID and share of a CPace exchange (wire/crypto/cpace.ts) over the whole code.
+// - `nameplate`: the nameplate, then the session ID and share of a CPace exchange (wire/crypto/cpace.ts) over the whole code.
 //
 // All later messages are forwarded unchanged.
 
@@ -87,7 +87,7 @@ export const encodeKey = (key: Uint8Array): string =>
     .replaceAll('/', '_')
     .replace(/=+$/, '')
 
-/** Decodes the result of `keyText`. Returns null if the text is invalid. */
+/** Decodes the result of `encodeKey`. Returns null if the text is invalid. */
 export function decodeKey(text: string): Uint8Array<ArrayBuffer> | null {
   if (!/^[\w-]{43}$/.test(text)) return null
   const bytes = atob(text.replaceAll('-', '+').replaceAll('_', '/'))

@@ -172,7 +172,7 @@ export type PeerMessages = {
   onShortMessage(kind: number, first: number, second: number, third: number): void
   /** A message with a byte payload, other than `piece`. `body` follows the message ID. */
   onLongMessage(kind: number, body: Uint8Array): void
-  /** Starts a block. `blockBytes` calls follow in order, then `blockEnds`. */
+  /** Starts a block. `onBlockData` calls follow in order, then `onBlockEnd`. */
   onBlockStart(piece: number, begin: number, length: number): void
   /** Consumes block data. Return false for backpressure: the same bytes must then be fed again later. */
   onBlockData(bytes: Uint8Array, from: number, to: number): boolean
@@ -214,7 +214,7 @@ export class PeerDecoder {
     this.error ??= 'stopped'
   }
 
-  /** Decodes the range [from, to). Returns `to`, or the offset at which `blockBytes` applied backpressure. */
+  /** Decodes the range [from, to). Returns `to`, or the offset at which `onBlockData` applied backpressure. */
   feed(bytes: Uint8Array, from: number, to: number): number {
     let at = from
     while (at < to && this.error === null) {
@@ -307,7 +307,7 @@ export class PeerDecoder {
     return 0
   }
 
-  /** Dispatches the message at `at`, of which the `needed` bytes are present. */
+  /** Dispatches the message at `at`, of which the `bytesNeeded` bytes are present. */
   private dispatch(bytes: Uint8Array, at: number): void {
     const length = readU32(bytes, at)
     if (length === 0) return

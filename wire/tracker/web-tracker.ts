@@ -42,7 +42,7 @@ export type WebRequest =
   | { readonly kind: 'scrape'; readonly infoHashes: readonly string[] }
 
 /**
- * An invalid message. `sentence` is the error text. `action` and `infoHash` let the client match the failure
+ * An invalid message. `reason` is the error text. `action` and `infoHash` let the client match the failure
  * to its request.
  */
 export type WebRequestError = {

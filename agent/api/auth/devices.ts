@@ -86,7 +86,7 @@ export class Devices {
     return { code, expiresAt }
   }
 
-  /** See `Pairing.offered`. */
+  /** See `Pairing.currentCode`. */
   currentCode(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
     return this.pairing.currentCode(nowMs)
   }

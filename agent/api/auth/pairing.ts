@@ -10,7 +10,7 @@ export const PAIRING_CODE_TTL_MS = 2 * 60_000
 /** A code has 40 bits of entropy, so five guesses succeed with a probability of about 2^-37. */
 const MAX_ATTEMPTS = 5
 
-/** `by` is the device that requested the code, or null for the local user. */
+/** `issuedBy` is the device that requested the code, or null for the local user. */
 type Offer = { readonly code: string; readonly issuedBy: string | null; readonly expiresAt: number }
 
 export class Pairing {

@@ -133,7 +133,7 @@ export class Node {
   }
 
   /**
-   * True if the node should bootstrap with `enter`: it knows fewer than K nodes, or no bootstrap or saved
+   * True if the node should bootstrap with `bootstrap`: it knows fewer than K nodes, or no bootstrap or saved
    * node has responded yet. In the latter case its contacts may form an isolated group, such as the hosts of
    * a LAN that was offline when they started.
    */

@@ -53,7 +53,7 @@ export class Schedule {
     return this.torrents.has(torrent) && (this.mode === 'on' || torrent.trackersFail)
   }
 
-  /** Returns the next torrent that is due, or null. The caller must call `ended` after the lookup. */
+  /** Returns the next torrent that is due, or null. The caller must call `onLookupEnd` after the lookup. */
   next(now: number): ScheduledTorrent | null {
     if (this.searching >= MAX_CONCURRENT_LOOKUPS) return null
     let found: ScheduledTorrent | null = null

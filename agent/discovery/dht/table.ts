@@ -35,7 +35,7 @@ export type TableNode = NodeInfo & {
 type Bucket = {
   nodes: TableNode[]
   replacements: TableNode[]
-  /** Time when `thin` last selected this bucket for a refresh. */
+  /** Time when `nextBucketToRefresh` last selected this bucket for a refresh. */
   refreshedAt: number
 }
 

@@ -29,7 +29,7 @@ export class AnnouncePacer {
     this.clock = clock
   }
 
-  /** Queues `go` for the tracker. It runs synchronously if the tracker is idle. */
+  /** Queues `send` for the tracker. It runs synchronously if the tracker is idle. */
   schedule(tracker: string, urgency: Urgency, send: () => void): void {
     let queue = this.queues.get(tracker)
     if (queue === undefined) {

@@ -54,11 +54,11 @@ class World {
   private send(announce: PendingAnnounce): void {
     const { url } = announce.tracker
     const { reply, afterMs } = this.behaviors.get(url) ?? { reply: successReply(), afterMs: 100 }
-    this.log(`asks ${url}${announce.event === '' ? '' : `: ${announce.event}`}`)
+    this.log(`announce to ${url}${announce.event === '' ? '' : `: ${announce.event}`}`)
     this.onAnnounce(announce)
     this.tiers.recordSent(announce.tracker, this.clock.now())
     this.clock.after(afterMs, () => {
-      if (reply.kind !== 'success') this.log(`${url} ${reply.kind === 'silent' ? 'is silent' : 'refuses'}`)
+      if (reply.kind !== 'success') this.log(`${url} ${reply.kind === 'silent' ? 'times out' : 'fails'}`)
       this.tiers.recordReply(announce, reply, this.clock.now(), this.stats)
       this.sendDue()
     })
@@ -72,7 +72,7 @@ class World {
 }
 
 const reply = (c: Case): Reply => {
-  if (c.args[1] === 'answers') return successReply(c)
+  if (c.args[1] === 'responds') return successReply(c)
   if (c.args[1] === 'silent') return { kind: 'silent', reason: '' }
   const retry = c.options.get('retry')
   return {

@@ -132,7 +132,7 @@ export class Tiers {
 
   /**
    * Returns the announces to send now and marks their trackers `queued`. The caller must follow up with
-   * `asked` and `heard`.
+   * `recordSent` and `recordReply`.
    */
   takeDue(nowMs: number, stats: AnnounceStats): PendingAnnounce[] {
     const announces: PendingAnnounce[] = []
@@ -148,7 +148,7 @@ export class Tiers {
     return announces
   }
 
-  /** Returns the time at which `due` should be called next, unless an event occurs earlier. */
+  /** Returns the time at which `takeDue` should be called next, unless an event occurs earlier. */
   nextMs(nowMs: number, stats: AnnounceStats): number {
     let next = NEVER
     for (const tracker of this.walk(nowMs, stats)) {
@@ -259,7 +259,7 @@ export class Tiers {
     for (const tracker of this.trackers) {
       if (tracker.state === 'unusable') continue
       // A different tracker may know other peers, but a replica or a tracker of the same tier will not.
-      if (withoutPeers.some((withoutPeer) => withoutPeer.tier === tracker.tier || this.shared.isSameTracker(withoutPeer.url, tracker.url)))
+      if (withoutPeers.some((emptyTracker) => emptyTracker.tier === tracker.tier || this.shared.isSameTracker(emptyTracker.url, tracker.url)))
         continue
       yield tracker
       if (tracker.state === 'working') {

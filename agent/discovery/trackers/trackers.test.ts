@@ -229,7 +229,7 @@ async function roundTrip(trackers: Trackers, url: string): Promise<void> {
 const eventsOf = ({ announces }: FakeTracker, hash = HASH): string[] =>
   announces.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
 
-/** Adds a torrent; `answered` resolves with the first response of a tracker. */
+/** Adds a torrent; `responded` resolves with the first response of a tracker. */
 function session(trackers: Trackers, url: string, more: Partial<TorrentOptions> = {}) {
   const { promise: responded, resolve: onState } = Promise.withResolvers<void>()
   return { its: trackers.add(torrent([[url]], { ...more, onState })), answered: responded }

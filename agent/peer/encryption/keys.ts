@@ -55,7 +55,7 @@ export function maskWithSecret(name: Uint8Array, secret: Uint8Array): Buffer {
   return mask.map((byte, i) => byte ^ name[i]!) as Buffer
 }
 
-/** Returns the RC4 streams of the initiator (`dialler`) and the receiver (`dialled`). */
+/** Returns the RC4 streams of the initiator (`initiator`) and the receiver (`receiver`). */
 export const streamsOf = (secret: Uint8Array, infoHash: Uint8Array): { initiator: Rc4; receiver: Rc4 } => ({
   initiator: new Rc4(hashOf('keyA', secret, infoHash)),
   receiver: new Rc4(hashOf('keyB', secret, infoHash)),

@@ -106,7 +106,7 @@ abstract class MseHandshake implements TransportListener {
     this.transport.write(bytes)
   }
 
-  /** Completes the handshake. `already` is decrypted payload that precedes the remaining buffered bytes. */
+  /** Completes the handshake. `initialPayload` is decrypted payload that precedes the remaining buffered bytes. */
   protected complete(method: number, decryptor: Rc4, encryptor: Rc4, initialPayload: Buffer): false {
     this.next = null
     const rest = this.buffered
@@ -131,7 +131,7 @@ export class MseInitiator extends MseHandshake {
   private readonly infoHash: Uint8Array
   private readonly methods: number
 
-  /** If `always` is true, only RC4 is offered. */
+  /** If `requireEncryption` is true, only RC4 is offered. */
   constructor(
     transport: PeerTransport,
     infoHash: Uint8Array,
@@ -186,7 +186,7 @@ export class MseInitiator extends MseHandshake {
 }
 
 /**
- * The receiver's side. `torrentNamed` maps HASH('req2', infohash) to the infohash, or to null for an unknown
+ * The receiver's side. `findTorrent` maps HASH('req2', infohash) to the infohash, or to null for an unknown
  * torrent.
  */
 export class MseReceiver extends MseHandshake {

@@ -90,7 +90,7 @@ class TcpTransport implements PeerTransport {
   }
 }
 
-/** Returns the `onread` option for the shared buffer. `of` is filled in after the socket is created. */
+/** Returns the `onread` option for the shared buffer. `ref` is filled in after the socket is created. */
 function sharedOnRead(ref: { transport: TcpTransport | null }) {
   sharedReadBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES)
   const buffer = sharedReadBuffer

@@ -133,7 +133,7 @@ export function withFileUrls(
   return { tiers: more?.tiers ?? tiers, webSeeds: [...new Set([...webSeeds, ...record.webSeeds])] }
 }
 
-/** `kept.webSeeds` followed by the new ones of `urls`, or null if none is added. */
+/** `record.webSeeds` followed by the new ones of `urls`, or null if none is added. */
 export function withWebSeeds({ webSeeds }: TorrentRecord, urls: readonly string[]): string[] | null {
   const all = [...new Set([...webSeeds, ...urls])].slice(0, MAX_URLS)
   return all.length > webSeeds.length ? all : null
@@ -154,7 +154,7 @@ export class TorrentRecordStore {
   }
 
   /**
-   * Loads all torrents in the order they were added. `broken` is called for each unreadable file, which is
+   * Loads all torrents in the order they were added. `onError` is called for each unreadable file, which is
    * left in place.
    */
   async all(onError: (path: string, reason: string) => void): Promise<TorrentRecord[]> {

@@ -45,7 +45,7 @@ export class Memory {
   private spareCount = 0
   private incomingCount = 0
   private lentCount = 0
-  /** True if an allocation failed, so that `onRoom` is due when a chunk becomes available. */
+  /** True if an allocation failed, so that `onMemoryAvailable` is due when a chunk becomes available. */
   private allocationFailed = false
   onMemoryAvailable: () => void = () => {}
 
@@ -69,7 +69,7 @@ export class Memory {
   }
 
   /**
-   * Allocates a chunk for incoming blocks. Returns its index, or -1 if none is available; `onRoom` is then
+   * Allocates a chunk for incoming blocks. Returns its index, or -1 if none is available; `onMemoryAvailable` is then
    * called later.
    */
   allocate(): number {
@@ -79,13 +79,13 @@ export class Memory {
     return chunk
   }
 
-  /** Frees a chunk from `take` and discards its contents. */
+  /** Frees a chunk from `allocate` and discards its contents. */
   deallocate(chunk: number): void {
     this.incomingCount--
     this.free(chunk)
   }
 
-  /** Moves a chunk from `take` into the read cache, where it stays until it is evicted. */
+  /** Moves a chunk from `allocate` into the read cache, where it stays until it is evicted. */
   moveToCache(chunk: number, owner: ChunkOwner, key: number): void {
     this.incomingCount--
     this.owners[chunk] = owner
@@ -96,7 +96,7 @@ export class Memory {
 
   /**
    * Allocates a cache chunk for a disk read, already lent once. Returns its index, or -1 if none is
-   * available; `onRoom` is then called later.
+   * available; `onMemoryAvailable` is then called later.
    */
   allocateForRead(owner: ChunkOwner, key: number): number {
     const chunk = this.lentCount < this.chunksCount * MAX_SHARE ? this.find() : NONE

@@ -44,7 +44,7 @@ export type GuardOptions = {
 export type Write = {
   /** The piece that the bytes belong to, if any. */
   readonly piece?: number | undefined
-  /** If a file has appeared at the path, use a numbered name instead of throwing `FileChanged`. */
+  /** If a file has appeared at the path, use a numbered name instead of throwing `FileChangedError`. */
   readonly renameOnConflict?: boolean
   /** True if an adopted file already holds the bytes. */
   matches(file: FileHandle): Promise<boolean>
@@ -84,14 +84,14 @@ export class FileGuard {
     return (await directoryId(this.ledger.root)) === this.rootId
   }
 
-  /** Runs `work` with the file open for reading. Throws `FileChanged` if the file is not as it was. */
+  /** Runs `work` with the file open for reading. Throws `FileChangedError` if the file is not as it was. */
   read<T>(file: number, work: (handle: FileHandle) => Promise<T>): Promise<T> {
     return this.handles.use(this.keyOf(file), false, () => this.openToRead(file), work)
   }
 
   /**
    * Writes to a file, and creates it first if needed. An adopted file is compared instead; if it differs, the
-   * torrent continues on a copy. Throws `FileChanged`, or the file system's error.
+   * torrent continues on a copy. Throws `FileChangedError`, or the file system's error.
    */
   write(file: number, write: Write): Promise<void> {
     return this.enqueue(file, async () => {
@@ -327,7 +327,7 @@ export class FileGuard {
   }
 }
 
-/** Opens an existing regular file. Throws `FileChanged` if it is missing or `accept` returns false. */
+/** Opens an existing regular file. Throws `FileChangedError` if it is missing or `accept` returns false. */
 export async function openChecked(
   path: string,
   flags: number,

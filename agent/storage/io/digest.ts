@@ -31,7 +31,7 @@ export type PieceVerifier = {
   /** Returns an incremental digest for the piece. Bytes must be supplied in order. */
   digest(piece: number): Digest
   /**
-   * True if the hash, as computed by a hashing thread for the algorithm `sums`, matches the piece. False for
+   * True if the hash, as computed by a hashing thread for the algorithm `hashes`, matches the piece. False for
    * null.
    */
   matches(piece: number, actual: Uint8Array | null): boolean

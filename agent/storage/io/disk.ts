@@ -51,7 +51,7 @@ export class Disk {
   readonly hashBatcher = new HashBatcher()
   readonly recheckAll: boolean
   readonly preallocate: Preallocate | null
-  /** Called when memory becomes available after `place` returned -1. */
+  /** Called when memory becomes available after `offsetFor` returned -1. */
   onMemoryAvailable: () => void = () => {}
   private readonly consumers = new Set<MemoryConsumer>()
   /** The consumers that are still downloading. */
@@ -69,7 +69,7 @@ export class Disk {
     }
   }
 
-  /** The buffer that offsets from `Store.place` refer to. */
+  /** The buffer that offsets from `Store.offsetFor` refer to. */
   get memory(): Buffer {
     return this.slab.bytes
   }

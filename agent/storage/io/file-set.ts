@@ -23,7 +23,7 @@ export class Folder {
   private readonly resources: FolderResources
   private readonly allocated = new Set<number>()
   private writes = 0
-  /** Set while `quietly` holds back writes. */
+  /** Set while `withWritesPaused` holds back writes. */
   private writeBarrier: Promise<void> | null = null
   private onWritesDrained: () => void = () => {}
 
@@ -35,7 +35,7 @@ export class Folder {
   }
 
   /**
-   * Writes a range within one piece. Throws `FileChanged` or the file system's error. Any part of the range
+   * Writes a range within one piece. Throws `FileChangedError` or the file system's error. Any part of the range
    * may then have been written.
    */
   async write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
@@ -80,7 +80,7 @@ export class Folder {
     this.allocated.add(file)
   }
 
-  /** Throws `FileChanged`, ENODATA if a file is too short, or the file system's error. */
+  /** Throws `FileChangedError`, ENODATA if a file is too short, or the file system's error. */
   async read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     const ranges = this.layout.fileRanges(offsetBytes, lengthOf(views))
     let covered = 0
@@ -134,7 +134,7 @@ export class Folder {
 
   /**
    * Sets the skipped files. A skipped file that does not exist yet is not created. A file that is wanted
-   * again gets its bytes from the parts file, for the pieces that `keeps` selects. Returns the files that
+   * again gets its bytes from the parts file, for the pieces that `keepsPiece` selects. Returns the files that
    * came back.
    */
   async skip(skipped: ReadonlySet<number>, keepsPiece: (piece: number) => boolean): Promise<readonly number[]> {
@@ -200,7 +200,7 @@ export class Folder {
     return this.guard.close()
   }
 
-  /** Returns the file that stores a stretch, which may be the parts file, and the offset in it. */
+  /** Returns the file that stores a range, which may be the parts file, and the offset in it. */
   private locate({ file, offsetBytes }: FileRange): { file: number; at: number } {
     if (!this.skipped.has(file)) return { file, at: offsetBytes }
     return {

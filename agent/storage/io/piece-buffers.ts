@@ -75,7 +75,7 @@ export class PieceBuffers {
   }
 
   /**
-   * Returns the memory offset for the piece's byte at `begin`. Returns -1 if memory is full; `Memory.onRoom`
+   * Returns the memory offset for the piece's byte at `begin`. Returns -1 if memory is full; `Memory.onMemoryAvailable`
    * is called once there is space.
    */
   offsetFor(piece: number, begin: number): number {

@@ -39,7 +39,7 @@ export type PlaceOptions = Omit<InspectOptions, 'only'> & {
 }
 
 /**
- * Returns an inspection in which every file can be used. Throws `DataUnavailable`, or a file system error.
+ * Returns an inspection in which every file can be used. Throws `DataUnavailableError`, or a file system error.
  */
 export async function placeFiles(
   data: TorrentData,
@@ -161,7 +161,7 @@ const missingRoot = (root: string): DataUnavailableError =>
     [root],
   )
 
-/** Throws `DataUnavailable` if files are missing or published files have changed. */
+/** Throws `DataUnavailableError` if files are missing or published files have changed. */
 function requireData(
   { ledger, saved }: TorrentData,
   { verdicts, states }: Inspection,

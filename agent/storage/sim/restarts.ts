@@ -30,7 +30,7 @@ export type Opened = {
 }
 
 /**
- * Opens the store as a new process would, with its own `Disk`. `hashed` in the result counts the pieces that
+ * Opens the store as a new process would, with its own `Disk`. `hashedCount` in the result counts the pieces that
  * were hashed.
  */
 export async function begin(

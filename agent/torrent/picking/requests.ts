@@ -29,7 +29,7 @@ const MIN_PROBATION_BLOCKS = 64
 const MAX_REJECTS = 256
 /** The maximum availability value, used to mean no rarity limit. */
 const COMMON = 0xffff
-/** For `join`: no piece of another peer is this rare. */
+/** For `requestFromPartials`: no piece of another peer is this rare. */
 const OWN_ONLY = -1
 /** Minimum buffer share, in blocks, of a peer in slow start. */
 const MIN_SHARE = 8

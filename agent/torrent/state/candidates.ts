@@ -78,7 +78,7 @@ export class Candidates {
   }
 
   /**
-   * Adds an address. `teller` is the peer that reported it by PEX. Returns false if a rule or limit rejects
+   * Adds an address. `pexSource` is the peer that reported it by PEX. Returns false if a rule or limit rejects
    * it.
    */
   add({ address, port }: Candidate, source: Source, seeder = false, pexSource: PeerNumber = 0): boolean {

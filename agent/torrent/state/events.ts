@@ -70,7 +70,7 @@ export type TorrentEvent =
   /** A block failed its own Merkle hash (BEP 52), which identifies the sender with certainty. */
   | { kind: 'bad-block'; peer: PeerNumber; piece: number; begin: number }
   /**
-   * The correct block hashes of a failed piece, in the format of `sums` in `verified`. It may cover only the
+   * The correct block hashes of a failed piece, in the format of `hashes` in `verified`. It may cover only the
    * first blocks.
    */
   | { kind: 'block-hashes'; piece: number; hashes: Uint8Array }
@@ -78,7 +78,7 @@ export type TorrentEvent =
   | { kind: 'bad-hashes'; peer: PeerNumber }
   /**
    * The peer's extended handshake (BEP 10), which may be sent again after a change.
-   * - `requestsMost`: `reqq`, or 0 if absent.
+   * - `maxRequests`: `reqq`, or 0 if absent.
    * - `listenPort`: `p`, or 0 if absent.
    * - `uploadOnly`: `upload_only` (BEP 21).
    * - `pex`: true if the peer supports PEX (BEP 11).
@@ -97,7 +97,7 @@ export type TorrentEvent =
   | { kind: 'pex'; peer: PeerNumber; added: readonly PexPeer[] }
   /**
    * The result of `Effects.verify`. If `ok`, the piece has been written. Its buffer is free in either case.
-   * `sums` holds the concatenated 20-byte SHA-1 hashes of the blocks for smart ban, if the piece failed or
+   * `hashes` holds the concatenated 20-byte SHA-1 hashes of the blocks for smart ban, if the piece failed or
    * they were requested.
    */
   | { kind: 'verified'; piece: number; ok: boolean; hashes: Uint8Array | null }
@@ -132,7 +132,7 @@ export type Effects = {
   notInterested(peer: PeerNumber): void
   /** Sends the first message after the handshake: bitfield, have-all or have-none. */
   sendBitfield(peer: PeerNumber): void
-  /** Sends `have`. `soon` is true if the peer lacks the piece. Otherwise it can wait for the next message. */
+  /** Sends `have`. `urgent` is true if the peer lacks the piece. Otherwise it can wait for the next message. */
   have(peer: PeerNumber, piece: number, urgent: boolean): void
   request(peer: PeerNumber, piece: number, begin: number, length: number): void
   cancel(peer: PeerNumber, piece: number, begin: number, length: number): void

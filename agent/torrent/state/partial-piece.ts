@@ -5,7 +5,7 @@ import type { PeerNumber } from './events.ts'
 
 /** Request size. Most clients reject larger requests. */
 export const BLOCK_BYTES = 16 * 1024
-/** Value in `from` for a block restored from resume data. */
+/** Value in `receivedFrom` for a block restored from resume data. */
 const FROM_DISK = 0xffff_ffff
 
 export class PartialPiece {
@@ -68,7 +68,7 @@ export class PartialPiece {
     return Math.min(BLOCK_BYTES, this.lengthBytes - block * BLOCK_BYTES)
   }
 
-  /** Makes `take` return the free blocks in ascending order, also those that were given back. */
+  /** Makes `assignNext` return the free blocks in ascending order, also those that were given back. */
   sortFree(): void {
     this.free.subarray(0, this.freeCount).sort().reverse()
   }

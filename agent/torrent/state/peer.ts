@@ -19,7 +19,7 @@ export class Peer {
   readonly connectedMs: number
 
   /**
-   * The peer's bitfield, or null if it has all pieces. `said` is true once its bitfield, have-all or
+   * The peer's bitfield, or null if it has all pieces. `sentBitfield` is true once its bitfield, have-all or
    * have-none has arrived.
    */
   bitfield: Uint8Array | null
@@ -72,7 +72,7 @@ export class Peer {
   /** The allowed fast set that the peer granted us (BEP 6). */
   readonly allowedFastReceived: number[] = []
   /**
-   * Pieces that the peer rejected. They count as unavailable until `doubtedMs`, and `doubtMs` is the current
+   * Pieces that the peer rejected. They count as unavailable until `rejectedUntilMs`, and `rejectBackoffMs` is the current
    * backoff.
    */
   readonly rejectedPieces: number[] = []
@@ -82,7 +82,7 @@ export class Peer {
   excessRejects = 0
   readonly suggested: number[] = []
 
-  /** True if the peer supports PEX (BEP 11). The next message is due at `tellMs`. */
+  /** True if the peer supports PEX (BEP 11). The next message is due at `nextPexMs`. */
   supportsPex = false
   nextPexMs = 0
   /** Time of the peer's last PEX message. */

@@ -26,7 +26,7 @@ const OPEN = 0
 const TAKEN = 1
 const COMPLETE = 2
 
-/** A peer's pieces. `bits` is null if it has all of them. */
+/** A peer's pieces. `bitfield` is null if it has all of them. */
 export type PieceSource = { readonly bitfield: Uint8Array | null }
 
 type Tables = {
@@ -63,7 +63,7 @@ export class Picker {
   }
 
   /**
-   * Rebuilds the tables with new priorities. Availability is reset, so the caller must replay it with `seen`.
+   * Rebuilds the tables with new priorities. Availability is reset, so the caller must replay it with `addAvailability`.
    */
   activate(priorities: Uint8Array | null): void {
     const { count } = this

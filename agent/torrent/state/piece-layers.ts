@@ -91,7 +91,7 @@ export class PieceRoots {
     }
   }
 
-  /** Like `of`, but waits until the root is known. Resolves to null if `end` is called first. */
+  /** Like `get`, but waits until the root is known. Resolves to null if `end` is called first. */
   async waitFor(piece: number): Promise<ReturnType<PieceRoots['get']>> {
     for (;;) {
       const found = this.get(piece)
