@@ -4,11 +4,11 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { album, CONCURRENT, crossSeed, edited, Fixture, filesOf, film } from './ownership.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+import * as fs from 'node:fs'
 
 describe('links', CONCURRENT, () => {
   test('overwrite leaves a file that has a second hard link', async (t) => {
@@ -269,15 +269,40 @@ describe('sharing and adoption', CONCURRENT, () => {
     f.assertFiles({})
   })
 
+  for (const content of [Buffer.alloc(0), { empty: Buffer.alloc(0) }])
+    test(`a new ${Buffer.isBuffer(content) ? 'file' : 'directory'} does not take the target of an unfinished move`, async (t) => {
+      const [f, moved, other] = [await Fixture.start(t), film(), testTorrent('film.mkv', content)]
+      // The older torrent starts first, and creates its empty file at once.
+      await f.add(other, { start: 'paused' })
+      await f.download(moved, { folder: f.path('old') })
+      await f.stop()
+      f.editRecord(other, { paused: false })
+      f.editRecord(moved, { folder: f.downloads, from: [f.path('old')] })
+      await f.restart()
+      assert.equal((await f.checked(moved)).problem, null)
+      assert.deepEqual(await f.assertComplete(moved), ['film.mkv'])
+      await f.assertComplete(other)
+    })
+
+  test('remove keeps an edit of a paused, incomplete file that two torrents were downloading', async (t) => {
+    const [f, first] = [await Fixture.start(t), film()]
+    const torrents = [first, crossSeed(first)]
+    await f.add(first)
+    await f.fetch(first, 1)
+    await f.add(torrents[1]!)
+    for (const torrent of torrents) await f.run('pause', torrent)
+    // One page, as an interrupted write could leave it.
+    const mine = { 'film.mkv': Buffer.concat([first.data.subarray(0, PIECE_BYTES), randomBytes(4096)]) }
+    f.write(mine)
+    for (const torrent of torrents) await f.removeData(torrent)
+    f.assertFiles(mine)
+  })
+
   test('the next start finishes a remove with data that a crash has interrupted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     await f.stop()
-    const record = join(f.baseDir, 'data/torrents', `${torrent.infoHash}.json`)
-    fs.writeFileSync(
-      record,
-      JSON.stringify({ ...JSON.parse(fs.readFileSync(record, 'utf8')), removing: true }),
-    )
+    f.editRecord(torrent, { removing: true })
     fs.rmSync(f.path('album/one.flac'))
     await f.restart()
     assert.deepEqual((await f.link.request({ command: 'list' })).torrents, [])

@@ -3,7 +3,6 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join, relative, resolve } from 'node:path'
 import type { TestContext } from 'node:test'
@@ -15,6 +14,7 @@ import { watch } from './commands/watch.ts'
 import type { AgentConfig } from './options.ts'
 import { PIECE_BYTES, Seeder, type TestTorrent, testTorrent } from './seeder.case.ts'
 import { agent } from './whole.case.ts'
+import * as fs from 'node:fs'
 
 /** The tests mostly wait for state updates, so they run concurrently. */
 export const CONCURRENT = { concurrency: 12 }
@@ -204,6 +204,12 @@ export class Fixture {
   /** Runs `remove --data`. */
   removeData({ infoHash }: Ref, options: Options<'remove'> = {}): Promise<Removed> {
     return this.link.request({ command: 'remove', torrents: [infoHash], data: true, ...options })
+  }
+
+  /** Changes fields of a torrent's stored record, as a crash could have left them. */
+  editRecord({ infoHash }: Ref, fields: Record<string, unknown>): void {
+    const path = join(this.baseDir, 'data/torrents', `${infoHash}.json`)
+    fs.writeFileSync(path, JSON.stringify({ ...JSON.parse(fs.readFileSync(path, 'utf8')), ...fields }))
   }
 
   /**

@@ -2,21 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import {
-  album,
-  assertKept,
-  CONCURRENT,
-  crossSeed,
-  edited,
-  Fixture,
-  filesOf,
-  film,
-  TWO_FILE_SYSTEMS,
-} from './ownership.case.ts'
+import { album, assertKept, CONCURRENT, crossSeed, edited, Fixture, filesOf, film, TWO_FILE_SYSTEMS } from './ownership.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+import * as fs from 'node:fs'
 
 const USER = randomBytes(100_000)
 const ignore = (): void => {}
@@ -603,9 +593,7 @@ describe('move and rename', CONCURRENT, () => {
     await f.download(torrent)
     await f.stop()
     // The state after a crash just before the first file moves.
-    const path = join(f.baseDir, `data/torrents/${torrent.infoHash}.json`)
-    const moving = { folder: f.path('done'), from: [f.downloads] }
-    fs.writeFileSync(path, JSON.stringify({ ...JSON.parse(fs.readFileSync(path, 'utf8')), ...moving }))
+    f.editRecord(torrent, { folder: f.path('done'), from: [f.downloads] })
     f.write({ 'done/album': USER })
     await f.restart()
     assert.match((await f.until(torrent, 'failed')).problem!, /done.album/)

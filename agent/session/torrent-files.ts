@@ -4,20 +4,20 @@
 import { sep } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import type { Disk } from '../storage/io/disk.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
 import { directoryId, fileAt } from '../storage/fs/file-state.ts'
 import { Layout } from '../storage/fs/layout.ts'
-import type { TorrentData } from '../storage/ownership/inspect.ts'
 import { isWritable, Ledger } from '../storage/guard/ledger.ts'
+import { deletePartsFile } from '../storage/guard/paths.ts'
+import { hash } from '../storage/hashing/hash.ts'
+import type { Disk } from '../storage/io/disk.ts'
+import type { TorrentData } from '../storage/ownership/inspect.ts'
 import { importLegacy } from '../storage/ownership/legacy.ts'
 import { moveFiles, renamedPath, renameTorrentFile } from '../storage/ownership/move.ts'
-import { deletePartsFile } from '../storage/guard/paths.ts'
 import { defaultPaths } from '../storage/ownership/place.ts'
 import { type Deletion, deleteFiles } from '../storage/ownership/remove.ts'
 import { type DataOptions, loadData, loadResume, type StoreOptions } from '../storage/store.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
-import { hash } from '../storage/hashing/hash.ts'
 import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
 
 /** Metadata with the v2 piece layers, if they are known. */
@@ -49,6 +49,7 @@ export class TorrentFiles {
     const { ledger } = this
     const { hasLedger, folder, from, whole } = this.owner.record
     await ledger.load()
+    if (from.length > 0) this.disk.registry.beginMove(ledger, folder)
     if (ledger.placed) return
     if (!hasLedger) {
       const torrent = { root: folder, previousRoots: from, names: this.names, published: whole }
@@ -130,6 +131,7 @@ export class TorrentFiles {
   /** Gives up all files for good. Only the parts file is deleted, since no other program can use it. */
   async release(): Promise<void> {
     this.disk.registry.ledgers.delete(this.ledger)
+    this.disk.registry.endMove(this.ledger)
     await deletePartsFile(this.ledger).catch(() => {})
     await this.ledger.delete()
   }

@@ -45,6 +45,19 @@ test('after a clean shutdown, rehashes nothing and keeps the blocks of partial p
   await end(second)
 })
 
+test('a save that becomes due while the store closes does not run after the last save', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  let onSave = (): void => {}
+  const opened = await begin(newStoragePaths(), { extra: () => onSave() ?? null })
+  await fetch(opened, [0])
+  const saves = t.mock.fn(() => t.mock.timers.tick(60_000))
+  onSave = saves
+  await end(opened)
+  // This save waits for all earlier ones.
+  await opened.store.save()
+  assert.equal(saves.mock.callCount(), 2)
+})
+
 for (const keepsMtime of [true, false])
   test(`detects an overwritten file with its mtime ${keepsMtime ? 'kept' : 'new'} and rehashes only that file`, async () => {
     const paths = newStoragePaths()

@@ -253,7 +253,9 @@ export class FileGuard {
     if (!(await this.rootExists()))
       throw failure('ENOENT', `the directory ${ledger.root} is missing: is its disk connected?`)
     const record = ledger.files[file]!
-    if (await this.tryToCreate(file)) return
+    const moves = this.registry.moveTargetsOfOthers(ledger)
+    const isMoveTarget = moves.some((targets) => targets.collides(ledger.pathOf(file)))
+    if (!isMoveTarget && (await this.tryToCreate(file))) return
     const now = await fileAt(ledger.pathOf(file))
     const coWriter = now === null ? undefined : this.registry.coWriter(ledger, file, now)
     if (coWriter !== undefined) {

@@ -64,16 +64,22 @@ export class Paths {
       for (const record of this.ledger.files) this.ownReservations.add(record.path)
     }
     let { path } = wanted
-    const blocked = await this.blockedDirectory(wanted)
+    const moves = this.registry.moveTargetsOfOthers(this.ledger)
+    const blockedAt = async (path: string): Promise<string | null> =>
+      (await this.blockedDirectory({ root, path })) ??
+      parentsOf(path).find((parent) => moves.some((targets) => targets.hasFile(join(root, parent)))) ??
+      null
+    const blocked = await blockedAt(path)
     if (blocked !== null) {
       const rest = wanted.path.slice(blocked.length)
-      for (let number = 2; (await this.blockedDirectory({ root, path })) !== null; number++)
+      for (let number = 2; (await blockedAt(path)) !== null; number++)
         path = join(dirname(blocked), numbered(basename(blocked), number, false), rest)
     }
     const base = path
     for (let number = 2; ; number++) {
       const isReserved =
         (path !== this.ledger.files[file]!.path && this.ownReservations.has(path)) ||
+        moves.some((targets) => targets.has(join(root, path))) ||
         (await this.reservedByOthers(root, path))
       if (!isReserved && !(await exists(join(root, path)))) {
         this.ownReservations.add(path)

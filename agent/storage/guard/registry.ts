@@ -2,7 +2,7 @@
 // reserved a path.
 
 import { realpath } from 'node:fs/promises'
-import { basename, dirname, sep } from 'node:path'
+import { basename, dirname, join, sep } from 'node:path'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
 import { directoryId, type FileState, filesAt, isUnchanged, sameInode } from '../fs/file-state.ts'
 import { foldCase } from '../fs/names.ts'
@@ -16,6 +16,8 @@ export class Registry {
   readonly boundary: Boundary
   /** In the order in which the torrents were added. */
   readonly ledgers = new Set<Ledger>()
+  /** The absolute paths to which unfinished moves will take files. */
+  private readonly moveTargets = new Map<Ledger, Reservations>()
   private readonly locks = new Map<string, Promise<unknown>>()
 
   constructor(boundary = new Boundary()) {
@@ -87,6 +89,25 @@ export class Registry {
     return found
   }
 
+  /** Keeps other torrents from creating files where a move to `root` will put the files of `ledger`. */
+  beginMove(ledger: Ledger, root: string, paths = ledger.files.map(({ path }) => path)): void {
+    const targets = new Reservations()
+    for (const [file, { role }] of ledger.files.entries()) {
+      const target = join(root, paths[file]!)
+      if (role !== 'none' && target !== ledger.pathOf(file)) targets.add(target)
+    }
+    this.moveTargets.set(ledger, targets)
+  }
+
+  endMove(ledger: Ledger): void {
+    this.moveTargets.delete(ledger)
+  }
+
+  /** Returns the absolute paths that the moves of torrents other than `ledger` have reserved. */
+  moveTargetsOfOthers(ledger: Ledger): Reservations[] {
+    return [...this.moveTargets].flatMap(([other, targets]) => (other === ledger ? [] : [targets]))
+  }
+
   /** Runs `work` after all earlier work under the same `key` has ended. */
   async exclusive<T>(key: string, work: () => Promise<T>): Promise<T> {
     const done = (this.locks.get(key) ?? Promise.resolve()).then(work, work)
@@ -99,7 +120,7 @@ export class Registry {
   }
 }
 
-/** A set of reserved file paths, relative to one root. */
+/** A set of reserved file paths. They are all absolute, or all relative to one root. */
 export class Reservations {
   private readonly files = new Set<string>()
   private readonly directories = new Set<string>()
@@ -111,6 +132,10 @@ export class Reservations {
   add(path: string): void {
     this.files.add(path)
     for (const directory of parentsOf(path)) this.directories.add(directory)
+  }
+
+  hasFile(path: string): boolean {
+    return this.files.has(path)
   }
 
   /** True if `path` is reserved as a file or a directory. */

@@ -7,16 +7,7 @@ import { access, stat, statfs, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { syncFolder } from '../fs/atomic-write.ts'
-import {
-  directoryId,
-  exists,
-  type FileState,
-  failure,
-  fileAt,
-  hasId,
-  isUnchanged,
-  sameInode,
-} from '../fs/file-state.ts'
+import { directoryId, exists, type FileState, failure, fileAt, hasId, isUnchanged, sameInode } from '../fs/file-state.ts'
 import { nameRulesAt } from '../fs/name-rules.ts'
 import { adaptPaths, safeName } from '../fs/names.ts'
 import type { Resume } from '../io/resume.ts'
@@ -24,8 +15,8 @@ import { type Inspection, inspect, recordVerdicts, type TorrentData } from './in
 import { fullPath, type Ledger, type Location } from '../guard/ledger.ts'
 import { isWritablePath, Paths } from '../guard/paths.ts'
 import { detach, forgetLostPieces } from './place.ts'
-import { parentsOf, sameEntry, type FileUser } from '../guard/registry.ts'
-import { findUsers, transferOwnership, isTorrentData, type KeptFile } from './release.ts'
+import { parentsOf, sameEntry, type FileUser, type User } from '../guard/registry.ts'
+import { findUsers, transferOwnership, isTorrentData, type KeptFile, handOver } from './release.ts'
 import { copyFile, linkFile, recoverTransfers, renameFile, sameBytes } from '../guard/transfer.ts'
 
 /**
@@ -61,18 +52,25 @@ export async function moveFiles(
   onPlanned: () => Promise<void>,
 ): Promise<KeptFile[]> {
   const { ledger } = data
-  await data.disk.registry.boundary.createRoot(root)
-  if (!ledger.placed) {
-    ledger.files = []
-    await onPlanned()
-    return []
+  const { registry } = data.disk
+  try {
+    await registry.boundary.createRoot(root)
+    if (!ledger.placed) {
+      ledger.files = []
+      await onPlanned()
+      return []
+    }
+    await recoverTransfers(ledger)
+    const current = ledger.files.map(({ path }) => path.split(sep))
+    const paths = adaptPaths(current, await nameRulesAt(root, current)).map((path) => path.join(sep))
+    registry.beginMove(ledger, root, paths)
+    // Torrents that share files are often moved together. Each must see what the one before it has done.
+    return await registry.exclusive(`move to ${root}`, () =>
+      relocate(data, root, new Map(paths.entries()), onPlanned),
+    )
+  } finally {
+    registry.endMove(ledger)
   }
-  await recoverTransfers(ledger)
-  const current = ledger.files.map(({ path }) => path.split(sep))
-  const targets = adaptPaths(current, await nameRulesAt(root, current))
-  const paths = new Map(targets.map((path, file) => [file, path.join(sep)]))
-  // Torrents that share files are often moved together. Each must see what the one before it has done.
-  return await data.disk.registry.exclusive(`move to ${root}`, () => relocate(data, root, paths, onPlanned))
 }
 
 /**
@@ -186,7 +184,8 @@ async function plan(
   const actionFor = async (file: number, target: Location): Promise<Step['action']> => {
     const [record, source] = [ledger.files[file]!, inspection.states[file]!]
     const [from, to] = [ledger.pathOf(file), fullPath(target)]
-    const existing = await fileAt(to)
+    // Waits for a torrent that began to create this file before the move reserved it.
+    const existing = await disk.registry.exclusive(to, () => fileAt(to))
     if (source === null) {
       const isLost = inspection.verdicts[file] === 'missing' && existing === null
       if (isLost && (await directoryId(record.root)) === null)
