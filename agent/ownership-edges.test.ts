@@ -4,11 +4,11 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
+import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { album, CONCURRENT, crossSeed, edited, Fixture, filesOf, film } from './ownership.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
-import * as fs from 'node:fs'
 
 describe('links', CONCURRENT, () => {
   test('overwrite leaves a file that has a second hard link', async (t) => {

@@ -3,18 +3,18 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
+import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join, relative, resolve } from 'node:path'
 import type { TestContext } from 'node:test'
 import { crc32 } from 'node:zlib'
-import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { Removed, TorrentRow } from '@skep/wire/agent/control.ts'
-import type { AgentRequest, AgentClient } from './commands/connection.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
+import type { AgentClient, AgentRequest } from './commands/connection.ts'
 import { watch } from './commands/watch.ts'
 import type { AgentConfig } from './options.ts'
 import { PIECE_BYTES, Seeder, type TestTorrent, testTorrent } from './seeder.case.ts'
 import { agent } from './whole.case.ts'
-import * as fs from 'node:fs'
 
 /** The tests mostly wait for state updates, so they run concurrently. */
 export const CONCURRENT = { concurrency: 12 }
@@ -132,7 +132,11 @@ export class Fixture {
   /** Asserts that the torrent's data is where the agent reports it. Returns the paths below its folder. */
   async assertComplete(torrent: TestTorrent): Promise<string[]> {
     const { folder } = await this.until(torrent, 'seeding')
-    const { files } = await this.link.request({ command: 'show', torrent: torrent.infoHash, parts: ['files'] })
+    const { files } = await this.link.request({
+      command: 'show',
+      torrent: torrent.infoHash,
+      parts: ['files'],
+    })
     const paths = files!.map(({ savedAs }, i) => savedAs ?? torrent.files[i]!.path)
     for (const [i, path] of paths.entries()) this.assertFile(join(folder, path), torrent.files[i]!.data)
     return paths

@@ -2,11 +2,21 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
+import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { album, assertKept, CONCURRENT, crossSeed, edited, Fixture, filesOf, film, TWO_FILE_SYSTEMS } from './ownership.case.ts'
+import {
+  album,
+  assertKept,
+  CONCURRENT,
+  crossSeed,
+  edited,
+  Fixture,
+  filesOf,
+  film,
+  TWO_FILE_SYSTEMS,
+} from './ownership.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
-import * as fs from 'node:fs'
 
 const USER = randomBytes(100_000)
 const ignore = (): void => {}
@@ -404,7 +414,11 @@ describe('a download that the user changes', CONCURRENT, () => {
       await f.download(torrent)
       await f.run('pause', torrent)
       f.write({ 'film.mkv': edited(torrent.data) })
-      await f.link.request({ command: 'verify', torrents: [torrent.infoHash], ...(overwrite && { overwrite }) })
+      await f.link.request({
+        command: 'verify',
+        torrents: [torrent.infoHash],
+        ...(overwrite && { overwrite }),
+      })
       await f.run('resume', torrent)
       await f.fetch(torrent)
       f.assertFiles(
@@ -451,7 +465,9 @@ describe('a published file', CONCURRENT, () => {
       f.assertFiles({ 'film.mkv': data })
       assert.equal(state, 'failed')
       assert.match(problem!, /film\.mkv/)
-      await assert.rejects(f.link.request({ command: 'verify', torrents: [torrent.infoHash], overwrite: true }))
+      await assert.rejects(
+        f.link.request({ command: 'verify', torrents: [torrent.infoHash], overwrite: true }),
+      )
       assert.equal((await f.run('verify', torrent)).state, 'failed')
       f.assertFiles({ 'film.mkv': data })
     })
@@ -576,16 +592,20 @@ describe('move and rename', CONCURRENT, () => {
       f.assertFiles(adopted, target(f))
     })
 
-    test(`a move on ${fileSystem} file system does not overwrite a file of equal size`, options, async (t) => {
-      const [f, torrent] = [await Fixture.start(t), film()]
-      await f.download(torrent)
-      const path = join(target(f), 'film.mkv')
-      f.write({ [path]: edited(torrent.data) })
-      await f.move(torrent, target(f)).catch(ignore)
-      await f.assertComplete(torrent)
-      await f.removeData(torrent)
-      f.assertFile(path, edited(torrent.data))
-    })
+    test(
+      `a move on ${fileSystem} file system does not overwrite a file of equal size`,
+      options,
+      async (t) => {
+        const [f, torrent] = [await Fixture.start(t), film()]
+        await f.download(torrent)
+        const path = join(target(f), 'film.mkv')
+        f.write({ [path]: edited(torrent.data) })
+        await f.move(torrent, target(f)).catch(ignore)
+        await f.assertComplete(torrent)
+        await f.removeData(torrent)
+        f.assertFile(path, edited(torrent.data))
+      },
+    )
   }
 
   test('an interrupted move whose target was taken meanwhile fails visibly and can go elsewhere', async (t) => {

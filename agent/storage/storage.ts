@@ -251,12 +251,12 @@ export class Store implements MemoryConsumer {
    */
   async close(): Promise<void> {
     this.closing.abort()
+    if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
     this.files.guard.stop()
     this.disk.unregister(this)
     await this.pieceBuffers.whenIdle()
     await this.readBackCheck.whenIdle()
     await this.saveAndRelease().catch(() => {})
-    if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
     this.readCache.clear(null)
     this.pieceBuffers.clear()
     await this.files.close()
@@ -266,7 +266,7 @@ export class Store implements MemoryConsumer {
   private async saveAndRelease(): Promise<void> {
     await this.save()
     const { ledger } = this.files.guard
-    if (this.resumeWriter === null || this.files.dirty.size > 0 || ledger.coWriters.size > 0) return
+    if (this.resumeWriter === null || this.files.dirty.size > 0) return
     for (const file of ledger.files.keys()) ledger.update(file, { dirty: undefined })
     await ledger.commit()
   }
@@ -356,9 +356,10 @@ export class Store implements MemoryConsumer {
       .catch(() => arrivals.flushPartialPieces(false))
     await guard.settle()
     // A file that is written from here on no longer matches its saved mark, so the next start hashes it.
-    // The same goes for all files if a co-writer may have added pieces that this torrent lacks.
+    // The same goes for all files if a co-writer may have added pieces that this torrent lacks. Their
+    // marks keep the size and mtime, which still reveal an edit.
     const mayLag = guard.ledger.coWriters.size > 0 && this.missing > 0
-    const marks = guard.marks.map((mark) => (mayLag ? null : mark))
+    const marks = guard.marks.map((mark) => (mayLag && mark !== null ? { ...mark, inode: 0n } : mark))
     const have = Uint8Array.from(this.have)
     const unverified = new Set(this.readBackCheck.unverified)
     const skipped = new Set(files.skipped)

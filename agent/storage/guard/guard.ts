@@ -6,12 +6,12 @@ import { type FileHandle, open } from 'node:fs/promises'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import {
   directoryId,
+  type FileStamp,
   type FileState,
   failure,
   fileAt,
   hasId,
   isUnchanged,
-  type FileStamp,
   sameSizeAndTime,
   stateOf,
 } from '../fs/file-state.ts'

@@ -45,7 +45,8 @@ export class Registry {
     const byInode = Map.groupBy(files, ([, { inode }]) => inode)
     for (const [i, otherFile] of (await filesAt(paths)).entries())
       for (const [file, ownFile] of (otherFile && byInode.get(otherFile.inode)) ?? []) {
-        if (!sameInode(ownFile, otherFile!) || !(await sameEntry(ledger.pathOf(file), paths[i]!, ownFile))) continue
+        if (!sameInode(ownFile, otherFile!) || !(await sameEntry(ledger.pathOf(file), paths[i]!, ownFile)))
+          continue
         users.set(file, [...(users.get(file) ?? []), { ...candidates[i]!, symlink: otherFile!.symlink }])
       }
     return users

@@ -3,20 +3,20 @@
 
 import { join } from 'node:path'
 import { bytesOfBits, hasBit, setBit } from '../../torrent/state/bitfield.ts'
-import { hashPieces } from '../io/check.ts'
-import type { PieceVerifier } from '../io/digest.ts'
-import type { Disk } from '../io/disk.ts'
 import { directoryId, type FileState, filesAt, fileTimeOf, hasId, isUnchanged } from '../fs/file-state.ts'
-import { Folder } from '../io/file-set.ts'
 import type { Layout } from '../fs/layout.ts'
-import type { Resume } from '../io/resume.ts'
-import { checkResume } from '../io/resume-check.ts'
-import { type Decision, decide, type FileFacts, type LegacyHistory, legacyDownloads } from './decide.ts'
-import { EvidenceReader } from './evidence.ts'
 import { FileGuard } from '../guard/guard.ts'
 import { isWritable, type Ledger } from '../guard/ledger.ts'
 import { Paths } from '../guard/paths.ts'
 import { parentsOf } from '../guard/registry.ts'
+import { hashPieces } from '../io/check.ts'
+import type { PieceVerifier } from '../io/digest.ts'
+import type { Disk } from '../io/disk.ts'
+import { Folder } from '../io/file-set.ts'
+import type { Resume } from '../io/resume.ts'
+import { checkResume } from '../io/resume-check.ts'
+import { type Decision, decide, type FileFacts, type LegacyHistory, legacyDownloads } from './decide.ts'
+import { EvidenceReader } from './evidence.ts'
 
 /** A torrent's data, and what is needed to check it. */
 export type TorrentData = {
@@ -69,7 +69,8 @@ export type Inspection = {
 export async function inspect(data: TorrentData, options: InspectOptions = {}): Promise<Inspection> {
   const { layout, ledger, disk, saved } = data
   const { files } = layout.contents
-  const isUnused = (file: number): boolean => files[file]?.padding === true || saved?.skipped.has(file) === true
+  const isUnused = (file: number): boolean =>
+    files[file]?.padding === true || saved?.skipped.has(file) === true
   const states = await filesAt(ledger.files.map((_, file) => (isUnused(file) ? null : ledger.pathOf(file))))
   const parts = states[ledger.partsFile]!
   if (parts !== null && !ownsPartsFile(data, parts)) states[ledger.partsFile] = null
@@ -269,6 +270,9 @@ function effectiveRecord(
   const { ledger, disk } = data
   const record = ledger.files[file]!
   if (record.role === 'legacy') return record
+  // A co-writer may have written the file before it handed the file over.
+  if (isWritable(record.role) && isUnchanged(ledger.inherited.get(file) ?? null, now))
+    return { ...record, dirty: true }
   const joinsWriters = isWritable(record.role) || (evidence.incomplete && record.role !== 'published')
   const mayHaveCoWriter = joinsWriters && !isUnchanged(data.saved?.marks[file] ?? null, now)
   const coWriter = mayHaveCoWriter ? disk.registry.coWriter(ledger, file, now) : undefined

@@ -7,17 +7,26 @@ import { access, stat, statfs, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { syncFolder } from '../fs/atomic-write.ts'
-import { directoryId, exists, type FileState, failure, fileAt, hasId, isUnchanged, sameInode } from '../fs/file-state.ts'
+import {
+  directoryId,
+  exists,
+  type FileState,
+  failure,
+  fileAt,
+  hasId,
+  isUnchanged,
+  sameInode,
+} from '../fs/file-state.ts'
 import { nameRulesAt } from '../fs/name-rules.ts'
 import { adaptPaths, safeName } from '../fs/names.ts'
-import type { Resume } from '../io/resume.ts'
-import { type Inspection, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
 import { fullPath, type Ledger, type Location } from '../guard/ledger.ts'
 import { isWritablePath, Paths } from '../guard/paths.ts'
-import { detach, forgetLostPieces } from './place.ts'
-import { parentsOf, sameEntry, type FileUser, type User } from '../guard/registry.ts'
-import { findUsers, transferOwnership, isTorrentData, type KeptFile, handOver } from './release.ts'
+import { type FileUser, parentsOf, sameEntry } from '../guard/registry.ts'
 import { copyFile, linkFile, recoverTransfers, renameFile, sameBytes } from '../guard/transfer.ts'
+import type { Resume } from '../io/resume.ts'
+import { type Inspection, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
+import { detach, forgetLostPieces } from './place.ts'
+import { findUsers, isTorrentData, type KeptFile, transferOwnership } from './release.ts'
 
 /**
  * | action    | what happens                                                                   |
@@ -196,7 +205,8 @@ async function plan(
       return 'retarget'
     }
     const isAlias = existing !== null && sameInode(source, existing)
-    if (isAlias && source.symlink === existing.symlink && (await sameEntry(from, to, source))) return 'retarget'
+    if (isAlias && source.symlink === existing.symlink && (await sameEntry(from, to, source)))
+      return 'retarget'
     if (!isTorrentData(data, inspection, file) && inspection.verdicts[file] !== 'changed') return 'detach'
     if (isAlias || (existing?.sizeBytes === source.sizeBytes && (await sameBytes(from, to, signal))))
       return 'reuse'
