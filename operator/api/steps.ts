@@ -125,8 +125,6 @@ export type Step =
   /** Removes the skep.dev/recover annotation after a recovery, so that it cannot trigger another. */
   | { readonly kind: 'clear-recover'; readonly value: string }
 
-export type StepKind = Step['kind']
-
 export type PlanEvent = {
   readonly type: 'Normal' | 'Warning'
   readonly reason: string

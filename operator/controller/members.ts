@@ -157,7 +157,7 @@ const classifyError = (error: unknown): MemberResponse => {
 /** Converts a counter to a number. The counters never reach 2^53 in practice. */
 const number = (n: bigint | undefined): number => Number(n ?? 0n)
 
-export const reportOf = (s: StatusResponse): MemberReport => {
+const reportOf = (s: StatusResponse): MemberReport => {
   const { raft, table, load, disk } = s
   const receivingSnapshot = new Set((raft?.transfers ?? []).filter((t) => t.outgoing).map((t) => t.memberId))
   return {

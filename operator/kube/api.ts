@@ -14,11 +14,11 @@ import {
   type WatchedKind,
 } from '../api/clients.ts'
 import { CLUSTER_LABEL } from '../api/labels.ts'
-import type { Kube } from './client.ts'
+import type { Kube, KubeRequest } from './client.ts'
 import type { Clock } from './clock.ts'
 import { newEvents } from './events.ts'
 import { pathOf } from './kinds.ts'
-import { type Cache, type Change, newCache, STALE_AFTER_MS } from './watch.ts'
+import { Cache, type Change, STALE_AFTER_MS } from './watch.ts'
 
 /** HTTP status of a validation failure. */
 const INVALID = 422
@@ -64,14 +64,15 @@ export type LiveOptions = {
 export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi => {
   const scopes = options.namespaces.length === 0 ? [null] : options.namespaces
   const caches = [...CUSTOM_KINDS, ...LABELED_KINDS].flatMap((kind) =>
-    scopes.map((namespace) =>
-      newCache(
-        kube,
-        { kind, namespace, labels: CUSTOM_KINDS.includes(kind) ? '' : CLUSTER_LABEL },
-        clock,
-        (change) => options.onChange(kind, change),
-        options.onError,
-      ),
+    scopes.map(
+      (namespace) =>
+        new Cache(
+          kube,
+          { kind, namespace, labels: CUSTOM_KINDS.includes(kind) ? '' : CLUSTER_LABEL },
+          clock,
+          (change) => options.onChange(kind, change),
+          options.onError,
+        ),
     ),
   )
   const cacheOf = (kind: WatchedKind, namespace: string): Cache | undefined =>
@@ -79,19 +80,6 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
       (c) => c.target.kind === kind && (c.target.namespace === null || c.target.namespace === namespace),
     )
   const events = newEvents(kube, options.instance, clock)
-  const write = async (
-    method: 'PUT' | 'PATCH' | 'POST' | 'DELETE',
-    path: string,
-    body?: unknown,
-    type?: string,
-  ) =>
-    (await kube.request({
-      method,
-      path,
-      ...(body === undefined ? {} : { body }),
-      ...(type === undefined ? {} : { contentType: type }),
-    })) as KubeObject
-
   return withSecrets({
     caches,
     hasSynced: () => caches.every((c) => c.hasSynced()),
@@ -113,6 +101,21 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
       null,
     readClusterScoped: (kind, name) => readClusterScoped(kube, kind, name),
     get: (kind, namespace, name) => getOrNull(kube, pathOf(kind, namespace, name)),
+    ...writeMethods(kube),
+    event: (note: EventRecord) => events.record(note),
+  })
+}
+
+const writeMethods = (
+  kube: Kube,
+): Pick<Api, 'apply' | 'patchMetadata' | 'putStatus' | 'delete' | 'evict'> => {
+  const write = async (
+    method: KubeRequest['method'],
+    path: string,
+    body: unknown,
+    contentType = 'application/json',
+  ) => (await kube.request({ method, path, body, contentType })) as KubeObject
+  return {
     apply: async (object) => {
       const { name, namespace } = object.metadata
       const path = pathOf(object.kind as WatchedKind, namespace!, name)
@@ -152,8 +155,7 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
           deleteOptions: { preconditions: { uid } },
         }),
       ),
-    event: (note: EventRecord) => events.record(note),
-  })
+  }
 }
 
 /**

@@ -11,7 +11,7 @@ const at = (base: string, plural: string): { readonly base: string; readonly plu
 })
 const SKEP_API = `/apis/${GROUP}/${VERSION}`
 
-export const KINDS: Readonly<Record<Kind, { readonly base: string; readonly plural: string }>> = {
+const KINDS: Readonly<Record<Kind, { readonly base: string; readonly plural: string }>> = {
   TrackerCluster: at(SKEP_API, 'trackerclusters'),
   TorrentPolicy: at(SKEP_API, 'torrentpolicies'),
   TrackerBackup: at(SKEP_API, 'trackerbackups'),

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ApiError, type KubeObject } from '../api/clients.ts'
 import type { Clock } from './clock.ts'
-import { type Change, newCache, STALE_AFTER_MS } from './watch.ts'
+import { Cache, type Change, STALE_AFTER_MS } from './watch.ts'
 
 const pod = (name: string, version: number): KubeObject => ({
   apiVersion: 'v1',
@@ -77,7 +77,7 @@ const setUp = () => {
       })
     },
   }
-  const cache = newCache(
+  const cache = new Cache(
     kube as never,
     { kind: 'Pod', namespace: 'ns', labels: 'skep.dev/cluster' },
     clock,

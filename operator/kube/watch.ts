@@ -27,101 +27,124 @@ export type WatchTarget = {
 
 export type Change = { readonly type: 'put' | 'gone'; readonly object: KubeObject }
 
-export type Cache = {
-  readonly target: WatchTarget
-  get(namespace: string, name: string): KubeObject | null
-  all(): Iterable<KubeObject>
-  /** True once the initial list has completed. */
-  readonly hasSynced: () => boolean
-  readonly whenSynced: Promise<void>
-  /** Returns the milliseconds since the last contact with the server. */
-  sinceContactMs(): number
-  /**
-   * Returns the milliseconds since the last contact or attempt. A large value means that the loop itself is
-   * stuck.
-   */
-  idleMs(): number
-  /** Numbers of watches started, lists and errors, for metrics. */
-  readonly counts: { watches: number; lists: number; errors: number }
-  /** Runs until the signal is aborted. Never rejects. */
-  run(signal: AbortSignal): Promise<void>
-}
-
 type WatchEvent = {
   readonly type: string
   readonly object: KubeObject & { readonly code?: number; readonly message?: string }
 }
 
-export const newCache = (
-  kube: Pick<Kube, 'request' | 'lines'>,
-  target: WatchTarget,
-  clock: Clock,
-  onChange: (change: Change) => void,
-  onError: (message: string) => void = () => {},
-): Cache => {
-  const objects = new Map<string, KubeObject>()
-  const counts = { watches: 0, lists: 0, errors: 0 }
-  let synced = false
-  const firstSync = Promise.withResolvers<void>()
-  let lastContactMs = clock.nowMs()
-  let lastAttemptMs = lastContactMs
-  let version: string | null = null
-  const keyOf = ({ metadata }: KubeObject): string => `${metadata.namespace ?? ''}/${metadata.name}`
-  const put = (object: KubeObject): void => {
-    objects.set(keyOf(object), object)
-    onChange({ type: 'put', object })
-  }
-  const drop = (object: KubeObject): void => {
-    if (objects.delete(keyOf(object))) onChange({ type: 'gone', object })
-  }
-  const query = (more: Record<string, string>): string => {
-    const all = { ...(target.labels === '' ? {} : { labelSelector: target.labels }), ...more }
-    return `${pathOf(target.kind, target.namespace)}?${new URLSearchParams(all)}`
+type ListPage = {
+  readonly metadata: { readonly resourceVersion: string; readonly continue?: string }
+  readonly items: readonly KubeObject[]
+}
+
+const keyOf = ({ metadata }: KubeObject): string => `${metadata.namespace ?? ''}/${metadata.name}`
+
+export class Cache {
+  readonly target: WatchTarget
+  /** Numbers of watches started, lists and errors, for metrics. */
+  readonly counts = { watches: 0, lists: 0, errors: 0 }
+  readonly #firstSync = Promise.withResolvers<void>()
+  readonly whenSynced = this.#firstSync.promise
+  readonly #kube: Pick<Kube, 'request' | 'lines'>
+  readonly #clock: Clock
+  readonly #onChange: (change: Change) => void
+  readonly #onError: (message: string) => void
+  readonly #objects = new Map<string, KubeObject>()
+  #synced = false
+  #lastContactMs: number
+  #lastAttemptMs: number
+  /** Resource version to watch from. Null if a list is needed first. */
+  #version: string | null = null
+
+  constructor(
+    kube: Pick<Kube, 'request' | 'lines'>,
+    target: WatchTarget,
+    clock: Clock,
+    onChange: (change: Change) => void,
+    onError: (message: string) => void,
+  ) {
+    this.#kube = kube
+    this.target = target
+    this.#clock = clock
+    this.#onChange = onChange
+    this.#onError = onError
+    this.#lastContactMs = this.#lastAttemptMs = clock.nowMs()
   }
 
-  const list = async (): Promise<void> => {
-    counts.lists++
+  get(namespace: string, name: string): KubeObject | null {
+    return this.#objects.get(`${namespace}/${name}`) ?? null
+  }
+
+  all(): Iterable<KubeObject> {
+    return this.#objects.values()
+  }
+
+  /** True once the initial list has completed. */
+  hasSynced(): boolean {
+    return this.#synced
+  }
+
+  /** Returns the milliseconds since the last contact with the server. */
+  sinceContactMs(): number {
+    return this.#clock.nowMs() - this.#lastContactMs
+  }
+
+  /** Returns the milliseconds since the last contact or attempt. A large value means that `run` is stuck. */
+  idleMs(): number {
+    return this.#clock.nowMs() - Math.max(this.#lastContactMs, this.#lastAttemptMs)
+  }
+
+  /** Runs until the signal is aborted. Never rejects. */
+  async run(signal: AbortSignal): Promise<void> {
+    let failures = 0
+    while (!signal.aborted)
+      try {
+        this.#lastAttemptMs = this.#clock.nowMs()
+        if (this.#version === null) await this.#list()
+        await this.#watch(signal)
+        failures = 0
+      } catch (error) {
+        this.counts.errors++
+        // After a connection error, resume from the same resource version. After any other error, such as
+        // 410 Gone, relist to find the missed changes.
+        if (!(error instanceof ApiError) || error.code !== 0) this.#version = null
+        if (!signal.aborted)
+          this.#onError(`${this.target.kind}: ${error instanceof Error ? error.message : String(error)}`)
+        const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures++, 10))
+        await this.#clock.wait(backoffMs * (0.5 + this.#clock.random() / 2), signal)
+      }
+  }
+
+  async #list(): Promise<void> {
+    this.counts.lists++
+    const { kind } = this.target
     const current = new Map<string, KubeObject>()
-    let next = ''
-    let listed: string
+    let page: ListPage | undefined
     do {
-      const path = query({ limit: String(PAGE_SIZE), ...(next === '' ? {} : { continue: next }) })
-      const page = (await kube.request({ method: 'GET', path })) as {
-        metadata: { resourceVersion: string; continue?: string }
-        items: readonly KubeObject[]
-      }
+      const path = this.#path({ limit: String(PAGE_SIZE), continue: page?.metadata.continue ?? '' })
+      page = (await this.#kube.request({ method: 'GET', path })) as ListPage
       // List items omit `kind` and `apiVersion`.
-      for (const item of page.items) {
-        const object = { ...item, kind: target.kind, apiVersion: apiVersionOf(target.kind) }
-        current.set(keyOf(object), object)
-      }
-      next = page.metadata.continue ?? ''
-      listed = page.metadata.resourceVersion
-    } while (next !== '')
-    for (const [key, object] of objects) if (!current.has(key)) drop(object)
+      for (const item of page.items)
+        current.set(keyOf(item), { ...item, kind, apiVersion: apiVersionOf(kind) })
+    } while (page.metadata.continue)
+    for (const [key, object] of this.#objects) if (!current.has(key)) this.#drop(object)
     for (const [key, object] of current)
-      if (objects.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion) put(object)
-    version = listed
-    synced = true
-    firstSync.resolve()
-    lastContactMs = clock.nowMs()
+      if (this.#objects.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion)
+        this.#put(object)
+    this.#version = page.metadata.resourceVersion
+    this.#synced = true
+    this.#firstSync.resolve()
+    this.#lastContactMs = this.#clock.nowMs()
   }
 
-  const handleEvent = (text: string): void => {
-    const { type, object } = JSON.parse(text) as WatchEvent
-    if (type === 'ERROR') throw new ApiError(object.code ?? 0, object.message ?? 'the watch failed')
-    version = object.metadata.resourceVersion ?? version
-    if (type === 'DELETED') drop(object)
-    else if (type !== 'BOOKMARK') put(object)
-  }
-
-  const watch = async (signal: AbortSignal): Promise<void> => {
-    counts.watches++
+  async #watch(signal: AbortSignal): Promise<void> {
+    this.counts.watches++
+    const clock = this.#clock
     const stop = new AbortController()
     const end = AbortSignal.any([signal, stop.signal])
     let lineMs = clock.nowMs()
     const onContact = (): void => {
-      lineMs = lastContactMs = clock.nowMs()
+      lineMs = this.#lastContactMs = clock.nowMs()
     }
     const idleTimer = (async () => {
       while (!end.aborted) {
@@ -129,18 +152,18 @@ export const newCache = (
         if (clock.nowMs() - lineMs >= IDLE_TIMEOUT_MS) stop.abort()
       }
     })()
-    const path = query({
+    const path = this.#path({
       watch: 'true',
       allowWatchBookmarks: 'true',
-      resourceVersion: version!,
+      resourceVersion: this.#version!,
       timeoutSeconds: String(Math.round(240 + 120 * clock.random())),
     })
     let eventError: unknown = null
     try {
-      await kube.lines(path, end, onContact, (line) => {
+      await this.#kube.lines(path, end, onContact, (line) => {
         onContact()
         try {
-          handleEvent(line)
+          this.#handleEvent(JSON.parse(line) as WatchEvent)
         } catch (error) {
           eventError = error
           stop.abort()
@@ -155,33 +178,26 @@ export const newCache = (
     if (eventError !== null) throw eventError
   }
 
-  return {
-    target,
-    get: (namespace, name) => objects.get(`${namespace}/${name}`) ?? null,
-    all: () => objects.values(),
-    hasSynced: () => synced,
-    whenSynced: firstSync.promise,
-    sinceContactMs: () => clock.nowMs() - lastContactMs,
-    idleMs: () => clock.nowMs() - Math.max(lastContactMs, lastAttemptMs),
-    counts,
-    async run(signal) {
-      let failures = 0
-      while (!signal.aborted)
-        try {
-          lastAttemptMs = clock.nowMs()
-          if (version === null) await list()
-          await watch(signal)
-          failures = 0
-        } catch (error) {
-          counts.errors++
-          // After a connection error, resume from the same resource version. After any other error, such as
-          // 410 Gone, relist to find the missed changes.
-          if (!(error instanceof ApiError) || error.code !== 0) version = null
-          if (!signal.aborted)
-            onError(`${target.kind}: ${error instanceof Error ? error.message : String(error)}`)
-          const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures++, 10))
-          await clock.wait(backoffMs * (0.5 + clock.random() / 2), signal)
-        }
-    },
+  #handleEvent({ type, object }: WatchEvent): void {
+    if (type === 'ERROR') throw new ApiError(object.code ?? 0, object.message ?? 'the watch failed')
+    this.#version = object.metadata.resourceVersion ?? this.#version
+    if (type === 'DELETED') this.#drop(object)
+    else if (type !== 'BOOKMARK') this.#put(object)
+  }
+
+  #put(object: KubeObject): void {
+    this.#objects.set(keyOf(object), object)
+    this.#onChange({ type: 'put', object })
+  }
+
+  #drop(object: KubeObject): void {
+    if (this.#objects.delete(keyOf(object))) this.#onChange({ type: 'gone', object })
+  }
+
+  /** Returns the path of the collection with the label selector and the non-empty `parameters`. */
+  #path(parameters: Record<string, string>): string {
+    const { kind, namespace, labels } = this.target
+    const query = Object.entries({ labelSelector: labels, ...parameters }).filter(([, value]) => value !== '')
+    return `${pathOf(kind, namespace)}?${new URLSearchParams(query)}`
   }
 }

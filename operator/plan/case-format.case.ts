@@ -40,8 +40,8 @@ import type { MemberState, TlsMode, TrackerClusterSpec, TrackerClusterStatus } f
 import { durationMs, rfc3339 } from '../api/units.ts'
 import { requiredCertificates } from '../resources/certificates.ts'
 
-export const NAME = 't'
-export const NAMESPACE = 'n'
+const NAME = 't'
+const NAMESPACE = 'n'
 /** Start time of every case. */
 export const START_MS = Date.parse('2026-01-03T12:00:00Z')
 

@@ -18,7 +18,7 @@ const FRESH_MS = 10_000
 /**
  * A member counts as caught up if it lags by at most this many entries. The tracker uses the same threshold.
  */
-export const CAUGHT_UP_ENTRIES = 256
+const CAUGHT_UP_ENTRIES = 256
 /** Stricter age limit for the leader's report, on which decisions are based. */
 const LEADER_FRESH_MS = 3000
 /** Allowance for the delay between a heartbeat and the operator observing it. */

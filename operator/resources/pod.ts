@@ -22,7 +22,7 @@ import { CONFIG_FOLDER, configHash, DATA_FOLDER, hasHealthPort, KEY_FOLDER, port
 import { xdpAdditions } from './xdp.ts'
 
 /** UID of the image's user. It is numeric so that the kubelet can verify `runAsNonRoot`. */
-export const USER = 10001
+const USER = 10001
 /** Command that runs Skep in the image. */
 export const PROGRAM = ['node', '/app/skep.ts'] as const
 

@@ -12,7 +12,7 @@ export type Stored = KubeObject & { readonly kind: WatchedKind }
 
 export type Change = { readonly type: 'put' | 'gone'; readonly object: Stored }
 
-export const keyOf = (kind: string, namespace: string, name: string): string => `${kind}/${namespace}/${name}`
+const keyOf = (kind: string, namespace: string, name: string): string => `${kind}/${namespace}/${name}`
 
 /** Kinds with graceful deletion: pods wait for their kubelet, and claims for their pods. */
 const GRACEFUL: readonly string[] = ['Pod', 'PersistentVolumeClaim']
