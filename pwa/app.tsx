@@ -3,15 +3,14 @@
 
 import { signal } from '@preact/signals'
 import type { Settings } from '@skep/wire/agent/control.ts'
-import { send } from './state/outbox.ts'
-import { rate } from './model/format.ts'
-import type { Route } from './model/route.ts'
-import { keptFiles } from './state/toast.ts'
 import { Icon } from './components/icon.tsx'
 import { fetchScreen, Lazy } from './components/lazy.tsx'
 import { ToastBar } from './components/toast.tsx'
-import { selectedTorrents } from './state/selected.ts'
+import { rate } from './model/format.ts'
+import type { Route } from './model/route.ts'
+import { send } from './state/outbox.ts'
 import { language, messages } from './state/preferences.ts'
+import { selectedTorrents } from './state/selected.ts'
 import {
   agent,
   filterCounts,
@@ -22,6 +21,7 @@ import {
   route,
   staleSince,
 } from './state/store.ts'
+import { keptFiles } from './state/toast.ts'
 import { Transfers } from './views/transfers.tsx'
 
 const NAV_ITEMS = ['transfers', 'cluster', 'settings'] as const
@@ -70,11 +70,18 @@ export function App() {
             <Transfers isSplitView={current.screen === 'torrent'} />
           </div>
           <div class="scroll-area" key={current.screen === 'torrent' ? current.infoHash : ''}>
-            {current.screen === 'torrent' ? <Screen route={current} /> : <p class="placeholder">{messages.value.selectTorrentHint}</p>}
+            {current.screen === 'torrent' ? (
+              <Screen route={current} />
+            ) : (
+              <p class="placeholder">{messages.value.selectTorrentHint}</p>
+            )}
           </div>
         </main>
       ) : (
-        <main class="scroll-area" key={current.screen === 'cluster' ? `${current.part} ${current.selected}` : current.screen}>
+        <main
+          class="scroll-area"
+          key={current.screen === 'cluster' ? `${current.part} ${current.selected}` : current.screen}
+        >
           <Main route={current} />
         </main>
       )}
@@ -82,7 +89,11 @@ export function App() {
       {keptFiles.value && <Lazy load={loadKeptFiles} {...keptFiles.value} />}
       <nav class="main-nav">
         {!isPaired ? null : (
-          <a class="floating-action" data-visible={current.screen === 'transfers' && selectedTorrents.value === null} href="#/add/">
+          <a
+            class="floating-action"
+            data-visible={current.screen === 'transfers' && selectedTorrents.value === null}
+            href="#/add/"
+          >
             <Icon name="add" /> {messages.value.add}
           </a>
         )}
@@ -109,7 +120,7 @@ function Screen({ route: current }: { route: Route }) {
     case 'torrent':
       return <Lazy key="torrent" load={loadTorrent} infoHash={current.infoHash} tab={current.tab} />
     case 'add':
-      return <Lazy key={`add ${current.prefill}`} load={loadAdd} given={current.prefill} />
+      return <Lazy key={`add ${current.prefill}`} load={loadAdd} prefill={current.prefill} />
     case 'publish':
       return <Lazy key="publish" load={loadPublish} />
     case 'settings':

@@ -3,9 +3,9 @@
 
 import { useState } from 'preact/hooks'
 import { duration } from '../model/format.ts'
+import { ConfirmButton } from './confirm-button.tsx'
 import { call, reportOutcome } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
-import { ConfirmButton } from './confirm-button.tsx'
 import { instances } from './state/watch.ts'
 
 /**
@@ -15,9 +15,9 @@ import { instances } from './state/watch.ts'
 const FAULTS = {
   pause: { own: 'OWN_FAULT_PAUSE' },
   slowDisk: { own: 'OWN_FAULT_SLOW_DISK', delayMs: 500 },
-  cut: { cut: 'CUT_BOTH' },
-  slow: { delayMs: 500 },
-  lossy: { loss: 0.33 },
+  partition: { cut: 'CUT_BOTH' },
+  slowNetwork: { delayMs: 500 },
+  packetLoss: { loss: 0.33 },
 } as const
 type Fault = keyof typeof FAULTS
 const KINDS = Object.keys(FAULTS) as Fault[]
@@ -37,7 +37,13 @@ export function InjectFault({ name }: { name: string }) {
     reportOutcome(Promise.all(all), t.failed(name))
   }
   return (
-    <ConfirmButton icon="trouble" name={t.injectFault} question={t.injectFaultQuestion(name)} text={t.injectFaultText} onConfirm={inject}>
+    <ConfirmButton
+      icon="trouble"
+      name={t.injectFault}
+      question={t.injectFaultQuestion(name)}
+      text={t.injectFaultText}
+      onConfirm={inject}
+    >
       {KINDS.map((faultKind) => (
         <label key={faultKind} class="switch">
           <input type="radio" name="fault" checked={faultKind === kind} onChange={() => setKind(faultKind)} />

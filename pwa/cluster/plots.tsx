@@ -13,7 +13,7 @@ import { events, instances, samples } from './state/watch.ts'
 
 const LINES = ['announces', 'responseMs', 'lag'] as const
 type Line = (typeof LINES)[number]
-const DIGITS = { announces: 1, answerMs: 1, lag: 0 } as const
+const DIGITS = { announces: 1, responseMs: 1, lag: 0 } as const
 const HEIGHT = 140
 const CLOCK = { hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' } as const
 /** Axis increments, all integers. */

@@ -6,7 +6,7 @@ import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { bytes, duration, percent } from './format.ts'
 import { columns } from './piece-columns.ts'
 import { fragmentOf, type Route, routeOf } from './route.ts'
-import { counts, affectsOrder, select } from './selection.ts'
+import { affectsOrder, counts, select } from './selection.ts'
 import { sourcesOf } from './source.ts'
 
 test('formats sizes and durations with sensible precision', () => {
@@ -64,7 +64,7 @@ test('every route round-trips through its URL fragment', () => {
   for (const route of routes) assert.deepEqual(routeOf(fragmentOf(route)), route)
   for (const fragment of ['', '#', '#/torrent/../x', '#/what', '#/torrent/AB'])
     assert.equal(routeOf(fragment).screen, 'transfers')
-  assert.deepEqual(routeOf('#/add/%E0%A4%A'), { screen: 'add', given: '' })
+  assert.deepEqual(routeOf('#/add/%E0%A4%A'), { screen: 'add', prefill: '' })
 })
 
 const row = (infoHash: string, more: Partial<TorrentRow>): TorrentRow =>

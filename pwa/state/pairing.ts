@@ -1,6 +1,11 @@
 // Obtains a device token for this browser with a pairing code from the URL or from user input.
 
-import { PAIRING_PATH, type PairingRefusal, type PairingReply, readPairingCode } from '@skep/wire/agent/pairing.ts'
+import {
+  PAIRING_PATH,
+  type PairingRefusal,
+  type PairingReply,
+  readPairingCode,
+} from '@skep/wire/agent/pairing.ts'
 import { deviceName } from '../model/device-name.ts'
 import type { PairedAgent } from '../storage/indexed-db.ts'
 
@@ -8,9 +13,9 @@ import type { PairedAgent } from '../storage/indexed-db.ts'
 export type PairingResult = PairedAgent | { readonly refused: PairingRefusal | 'unreachable' }
 
 /**
- * Redeems a pairing code. `codeAndKey` is `CODE`, or `CODE.KEY` for an agent behind a relay. `known` lists the
- * agents already paired, so that pairing again keeps the same device. `isServedByTracker` is true if a tracker serves this
- * origin.
+ * Redeems a pairing code. `codeAndKey` is `CODE`, or `CODE.KEY` for an agent behind a relay. `known` lists
+ * the agents already paired, so that pairing again keeps the same device. `isServedByTracker` is true if a
+ * tracker serves this origin.
  */
 export async function redeemPairingCode(
   codeAndKey: string,
@@ -22,7 +27,8 @@ export async function redeemPairingCode(
   const token = known.find((candidate) => candidate.id === id)?.token ?? null
   const request = { code, token, name: deviceName(navigator.userAgent) }
   try {
-    if (isServedByTracker || key !== undefined) return await pairThroughRelay(request, key ?? null, ownAgentToken(known))
+    if (isServedByTracker || key !== undefined)
+      return await pairThroughRelay(request, key ?? null, ownAgentToken(known))
     const response = await fetch(PAIRING_PATH, { method: 'POST', body: JSON.stringify(request) })
     if (!response.ok) return { refused: 'unreachable' }
     const reply = (await response.json()) as PairingReply
@@ -46,8 +52,8 @@ async function pairThroughRelay(
 ): Promise<PairingResult> {
   const code = readPairingCode(request.code)
   if (code === null) return { refused: 'wrong' }
-  const { pairBy } = await import('./relay-socket.ts')
-  const reply = await pairBy(code, key, request, ownToken)
+  const { pairViaRelay } = await import('./relay-socket.ts')
+  const reply = await pairViaRelay(code, key, request, ownToken)
   if ('refused' in reply) return reply
   return { id: reply.key!, name: reply.agent ?? '', token: reply.token, key: reply.key! }
 }

@@ -27,7 +27,7 @@ class World {
   readonly tiers: Tiers
   stats: AnnounceStats = { uploaded: 0, downloaded: 0, left: 100, peersWanted: 50 }
   /** Trackers that other torrents have found unresponsive. */
-  readonly isUnresponsive = new Set<string>()
+  readonly unresponsive = new Set<string>()
   onAnnounce: (announce: PendingAnnounce) => void = () => {}
   private generation = 0
 
@@ -35,7 +35,7 @@ class World {
     // Trackers r1, r2, ... are replicas of one cluster.
     this.tiers = new Tiers(isPrivate, random01, {
       isSameTracker: (a, b) => a === b || (a.startsWith('r') && b.startsWith('r')),
-      isUnresponsive: (url) => this.isUnresponsive.has(url),
+      isUnresponsive: (url) => this.unresponsive.has(url),
     })
   }
 
@@ -73,7 +73,7 @@ class World {
 
 const reply = (c: Case): Reply => {
   if (c.args[1] === 'responds') return successReply(c)
-  if (c.args[1] === 'silent') return { kind: 'silent', reason: '' }
+  if (c.args[1] === 'unresponsive') return { kind: 'silent', reason: '' }
   const retry = c.options.get('retry')
   return {
     ...{ kind: 'refused', reason: '' },
@@ -93,7 +93,7 @@ for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-'
         )
       },
       tracker(c) {
-        const silent = c.args[1] === 'silent'
+        const silent = c.args[1] === 'unresponsive'
         const afterMs = integerOption(c, 'after', silent ? 45_000 : 100)
         world.behaviors.set(c.args[0]!, { reply: reply(c), afterMs })
       },
@@ -114,12 +114,12 @@ for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-'
         world.tiers.completed()
         world.sendDue()
       },
-      isUnresponsive: (c) => void world.isUnresponsive.add(c.args[0]!),
+      unresponsive: (c) => void world.unresponsive.add(c.args[0]!),
       reannounce() {
         world.tiers.reannounce(world.clock.now())
         world.sendDue()
       },
-      endSession() {
+      stop() {
         world.log(`stopped to: ${world.tiers.endSession().map(({ url }) => url)}`)
       },
     }

@@ -126,8 +126,8 @@ test('sends requests, retransmits them and fails over to other replicas', async 
       server.error = c.options.get('error') ?? ''
       server.unreachable = c.args.includes('unreachable')
     },
-    send: (c) => void world.send(c.args),
-    isSameTracker: (c) => world.log(String(world.hosts.isSameTracker(c.args[0]!, c.args[1]!))),
+    request: (c) => void world.send(c.args),
+    'same-tracker': (c) => world.log(String(world.hosts.isSameTracker(c.args[0]!, c.args[1]!))),
     advance: (c) => world.advance(Number(c.args[0]) * 1000),
   }
   await runCases(new URL('testdata/udp-requests.txt', import.meta.url), (c) => {

@@ -31,8 +31,8 @@ export type PieceVerifier = {
   /** Returns an incremental digest for the piece. Bytes must be supplied in order. */
   digest(piece: number): Digest
   /**
-   * True if the hash, as computed by a hashing thread for the algorithm `hashes`, matches the piece. False for
-   * null.
+   * True if the hash, as computed by a hashing thread for the algorithm `hashKind`, matches the piece. False
+   * for null.
    */
   matches(piece: number, actual: Uint8Array | null): boolean
   /**
@@ -127,7 +127,10 @@ export function merkleDigest(expected: () => Expected | Promise<Expected>): Dige
       if (partialLeaf !== null) leaves.push(partialLeaf.digest())
       const expectedHash = await expected()
       return (
-        expectedHash !== null && Buffer.from(expectedHash.root).equals(merkleRoot(Buffer.concat(leaves), expectedHash.width, hashBytes))
+        expectedHash !== null &&
+        Buffer.from(expectedHash.root).equals(
+          merkleRoot(Buffer.concat(leaves), expectedHash.width, hashBytes),
+        )
       )
     },
   }
