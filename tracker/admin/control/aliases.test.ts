@@ -10,8 +10,8 @@ import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 import { isStream } from '../../frontend/http/common/messages.ts'
-import { Service } from '../../frontend/rpc/service.ts'
 import { ROOT, startFixture } from './fixture.case.ts'
+import { RpcDispatcher } from '../../frontend/rpc/service.ts'
 
 const post = (port: number, method: string, body: object, token = ROOT): Promise<Response> =>
   fetch(`http://127.0.0.1:${port}/skep.cluster.v1.Cluster/${method}`, {
@@ -43,7 +43,7 @@ test('the control API accepts deprecated methods and JSON names, with the same p
 
 test('the tracker API accepts deprecated JSON names in unary and streaming calls', async () => {
   const seen: unknown[] = []
-  const service = new Service((router) => {
+  const service = new RpcDispatcher((router) => {
     router.rpc(Tracker.method.scrape, ({ passkey }) => {
       seen.push(passkey)
       return {}
@@ -54,8 +54,8 @@ test('the tracker API accepts deprecated JSON names in unary and streaming calls
     })
   })
   const call = async (method: string, type: string, text: string): Promise<void> => {
-    const response = await service.answer({
-      asker: null,
+    const response = await service.handle({
+      client: null,
       httpVersion: '1.1',
       method: 'POST',
       path: `/${Tracker.typeName}/${method}`,

@@ -17,7 +17,7 @@ import {
 import { APPLIED } from '../../threads/outcome.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { RpcPermission } from '../rpc/permissions.ts'
-import { type CallsOptions, trackerRpc } from '../rpc/tracker-service.ts'
+import { type TrackerServiceOptions, trackerRpc } from '../rpc/tracker-service.ts'
 import { errorCallResponse } from './common/messages.ts'
 import type { TrackedConnection } from './connection-owner.ts'
 import { LocalReplica, type LocalReplicaOptions } from './local-replica.case.ts'
@@ -25,7 +25,7 @@ import { type HttpFrontEnd, type HttpOptions, startHttp } from './server.ts'
 
 export type Setup = { readonly replica: LocalReplica; readonly front: HttpFrontEnd; readonly port: number }
 
-export type SetupOptions = Partial<HttpOptions & Pick<CallsOptions, 'list'>>
+export type SetupOptions = Partial<HttpOptions & Pick<TrackerServiceOptions, 'list'>>
 
 export async function setUp(
   t: TestContext | null,
@@ -56,8 +56,8 @@ export async function setUp(
       list:
         http.list ??
         (async () => errorCallResponse(501, 'unimplemented', 'this test has no listing handler')),
-      cluster: async () => errorCallResponse(501, 'unimplemented', 'this test has no control API'),
-      rightOf: (authorization) => PERMISSIONS[authorization] ?? 'wrong',
+      controlApi: async () => errorCallResponse(501, 'unimplemented', 'this test has no control API'),
+      permissionOf: (authorization) => PERMISSIONS[authorization] ?? 'invalid',
     }),
     app: () => null,
     ...http,

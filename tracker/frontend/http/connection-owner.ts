@@ -17,11 +17,11 @@ import type { Router } from './router.ts'
 export type UpgradeTarget = 'http2' | 'tls' | RequestHead
 
 /** Any open connection that counts against the limits. */
-export type TrackedConnection = Pick<ConnectionSource, 'asker' | 'place'> & {
+export type TrackedConnection = Pick<ConnectionSource, 'client' | 'quota'> & {
   /** Enforces timeouts. `nearLimit` is true when few connection slots are left. */
   sweep(nowMs: number, nearLimit: boolean): void
   /** Starts a graceful shutdown. */
-  farewell(): void
+  shutdown(): void
   close(): void
 }
 
@@ -29,15 +29,15 @@ export type ConnectionOwner = {
   readonly tracker: HttpTracker
   readonly networks: TrustedNetworks
   readonly counts: HttpCounts
-  readonly turns: IterationBudget
+  readonly budget: IterationBudget
   /** The fast-path parser. Connections can share it because they run one at a time. */
-  readonly plain: FastPathParser
+  readonly fastPath: FastPathParser
   readonly router: Router
   readonly webSockets: boolean
   /** Whether TLS is disabled, accepted or required. */
   readonly tls: 'off' | 'optional' | 'required'
   /** Calls `start` when a TLS handshake may begin, now or in a later event loop iteration. */
-  handshake(place: AddressQuota, start: () => void): void
+  scheduleHandshake(quota: AddressQuota, start: () => void): void
   /**
    * Hands the socket to another protocol handler. `rest` is the input already read, without a WebSocket's
    * request head.
@@ -51,13 +51,13 @@ export type ConnectionOwner = {
   /**
    * Signals that requests were processed, so that the server waits for their outcomes and ends the iteration.
    */
-  worked(): void
+  scheduleFlush(): void
   /** Schedules a call of `turn` in the next iteration. */
-  later(task: Schedulable): void
+  defer(task: Schedulable): void
   /**
    * Adjusts the total of bytes buffered for clients by `bytes`, which may be negative. Returns false if the
    * total exceeds the limit.
    */
-  hold(bytes: number): boolean
-  left(connection: TrackedConnection): void
+  trackBuffered(bytes: number): boolean
+  onClosed(connection: TrackedConnection): void
 }

@@ -7,7 +7,13 @@ import { Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { externalIpText, percentEncode, scrapeQuery, strictAnnounceReply, strictScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
+import {
+  externalIpText,
+  percentEncode,
+  scrapeQuery,
+  strictAnnounceReply,
+  strictScrapeReply,
+} from '@skep/wire/tracker/http-tracker.ts'
 import { accessEntry, networksEntry } from '../../swarm/entries/entry.ts'
 import { DENY } from '../../swarm/table/access.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
@@ -24,7 +30,7 @@ type AnnounceParams = {
   readonly key?: number
 }
 type Result =
-  | { counts: string; peers: string[]; own: string | null; interval: number; min: number }
+  | { counts: string; peers: string[]; externalAddress: string | null; interval: number; min: number }
   | { reason: string; code: string }
 type ForwardingHeaders = Record<string, string>
 type Encoding = {
@@ -59,7 +65,7 @@ const byQuery: Encoding = {
     const { complete, incomplete, downloaded, externalIp, intervalSeconds, minIntervalSeconds } = reply
     const counts = `${complete} ${incomplete} ${downloaded}`
     const intervals = { interval: intervalSeconds, min: minIntervalSeconds ?? 0 }
-    return { counts, peers: sorted(reply.peers), own: externalIpText(externalIp!), ...intervals }
+    return { counts, peers: sorted(reply.peers), externalAddress: externalIpText(externalIp!), ...intervals }
   },
   async scrape(port, hashes) {
     const { status, body } = await get(port, `/scrape?${scrapeQuery(hashes)}`)
@@ -82,7 +88,7 @@ type Message = Counts & {
 }
 const countsOf = ({ seeders, leechers, completed }: Counts) => `${seeders} ${leechers} ${completed}`
 const resultOf = (message: Message): Result => ({
-  ...{ counts: countsOf(message), peers: sorted(message.peers), own: message.externalAddress },
+  ...{ counts: countsOf(message), peers: sorted(message.peers), externalAddress: message.externalAddress },
   ...{ interval: message.intervalSeconds, min: message.minIntervalSeconds },
 })
 
@@ -139,10 +145,10 @@ const ENCODINGS: { readonly [name: string]: Encoding } = {
 const FORWARDED: ForwardingHeaders = { 'x-forwarded-for': '8.8.8.8' }
 type Case = {
   readonly name: string
-  readonly with?: Parameters<typeof setUp>[1]
+  readonly options?: Parameters<typeof setUp>[1]
   readonly local?: Parameters<typeof setUp>[2]
   readonly run: (client: TestClient, setup: Setup) => Promise<unknown>
-  readonly gives: unknown
+  readonly expected: unknown
 }
 type TestClient = {
   /** Announces as client `n`. Returns "counts | peer ports", or the failure reason and code. */
@@ -150,12 +156,12 @@ type TestClient = {
   scrape(...hashes: Uint8Array<ArrayBuffer>[]): Promise<string[] | Result>
 }
 
-const refused = (reason: string, code: string) => `${reason}: ${code}`
-const NO_LEADER = refused('tracker has no leader now', 'unavailable')
-const NO_STORE = refused('tracker cannot store this now, try again', 'unavailable')
-const BUSY = refused('tracker is busy', 'unavailable')
-const FORBIDDEN = refused('info_hash not allowed', 'permission_denied')
-const many = async (client: TestClient, setup: Setup, count: number) => {
+const rejection = (reason: string, code: string) => `${reason}: ${code}`
+const NO_LEADER = rejection('tracker has no leader now', 'unavailable')
+const NO_STORE = rejection('tracker cannot store this now, try again', 'unavailable')
+const BUSY = rejection('tracker is busy', 'unavailable')
+const FORBIDDEN = rejection('info_hash not allowed', 'permission_denied')
+const announceMany = async (client: TestClient, setup: Setup, count: number) => {
   for (let n = 1; n <= count; n++) await client.announce(n)
   return setup
 }
@@ -172,7 +178,7 @@ const CASES: readonly Case[] = [
       await client.announce(1, { event: 'stopped' }),
       await client.scrape(hash(1), hash(2), hash(1)),
     ],
-    gives: [
+    expected: [
       '1 0 0 | ',
       '1 1 0 | 7001',
       '1 2 0 | 7001 7002',
@@ -189,7 +195,7 @@ const CASES: readonly Case[] = [
       await client.announce(2, { port: 0, left: 0 }),
       await client.announce(3),
     ],
-    gives: ['0 1 0 | ', '0 1 0 | 7001', '0 2 0 | 7001'],
+    expected: ['0 1 0 | ', '0 1 0 | 7001', '0 2 0 | 7001'],
   },
   {
     name: 'accepts event=stopped for an unknown torrent or peer',
@@ -199,13 +205,13 @@ const CASES: readonly Case[] = [
       await client.announce(3, { event: 'stopped' }),
       replica.store.torrentCount,
     ],
-    gives: ['0 0 0 | ', '0 1 0 | ', '0 1 0 | ', 1],
+    expected: ['0 0 0 | ', '0 1 0 | ', '0 1 0 | ', 1],
   },
   {
     name: 'applies the default and the maximum of numwant',
     local: { settings: { numwantDefault: 2, numwantMax: 3 } },
     run: async (client, setup) => {
-      await many(client, setup, 6)
+      await announceMany(client, setup, 6)
       const lengths: number[] = []
       for (const numwant of [0, 1, undefined, 3, 1000]) {
         const result = await client.announce(7, numwant === undefined ? {} : { numwant })
@@ -213,7 +219,7 @@ const CASES: readonly Case[] = [
       }
       return lengths
     },
-    gives: [0, 1, 2, 3, 3],
+    expected: [0, 1, 2, 3, 3],
   },
   {
     name: 'recognizes a client at a new address by its key, and treats another key as another client',
@@ -222,7 +228,7 @@ const CASES: readonly Case[] = [
       await client.announce(1, { key: 0xfedc_ba98 }, { 'x-forwarded-for': '2001:db9::1' }),
       await client.announce(1, { key: 5, port: 7009 }, { 'x-forwarded-for': '2001:db9::2' }),
     ],
-    gives: ['0 1 0 | ', '0 1 0 | ', '0 2 0 | 7001 7001'],
+    expected: ['0 1 0 | ', '0 1 0 | ', '0 2 0 | 7001 7001'],
   },
   {
     name: 'rejects a denied torrent',
@@ -231,7 +237,7 @@ const CASES: readonly Case[] = [
       const result = [await client.announce(1), await client.announce(1, { event: 'stopped' })]
       return [...result, await client.announce(1, { infoHash: hash(2) }), front.counters().refusedAccess]
     },
-    gives: [FORBIDDEN, FORBIDDEN, '0 1 0 | ', 2],
+    expected: [FORBIDDEN, FORBIDDEN, '0 1 0 | ', 2],
   },
   {
     name: 'rejects a torrent that is denied while the announce awaits commit',
@@ -245,7 +251,7 @@ const CASES: readonly Case[] = [
       replica.turn()
       return pending
     },
-    gives: FORBIDDEN,
+    expected: FORBIDDEN,
   },
   {
     name: 'rejects a denied network, but serves other clients of a trusted proxy in such a network',
@@ -258,7 +264,7 @@ const CASES: readonly Case[] = [
       while (!denied.includes('denied'))
       return [denied, await client.announce(2)]
     },
-    gives: [refused('your network is denied here', 'permission_denied'), '0 1 0 | '],
+    expected: [rejection('your network is denied here', 'permission_denied'), '0 1 0 | '],
   },
   {
     name: 'rejects an unroutable address, and a proxy that sends no client address',
@@ -268,9 +274,9 @@ const CASES: readonly Case[] = [
       front.counters().refusedAddress,
       front.counters().refusedForwarded,
     ],
-    gives: [
-      refused('0.1.2.3 is not a valid peer address', 'permission_denied'),
-      refused(
+    expected: [
+      rejection('0.1.2.3 is not a valid peer address', 'permission_denied'),
+      rejection(
         'the proxy in front of this tracker did not send the client address (X-Forwarded-For)',
         'failed_precondition',
       ),
@@ -282,7 +288,7 @@ const CASES: readonly Case[] = [
     name: 'rejects private addresses when they are disabled',
     local: { settings: { allowPrivate: 'off' } },
     run: (client) => client.announce(1, {}, { 'x-forwarded-for': '10.1.2.3' }),
-    gives: refused(
+    expected: rejection(
       '10.1.2.3 is a private IP address, which this tracker does not accept',
       'permission_denied',
     ),
@@ -292,12 +298,12 @@ const CASES: readonly Case[] = [
     run: async (client, { replica }) => {
       await client.announce(1)
       replica.outcome = REFUSED
-      const behind = await client.announce(2)
+      const afterAppend = await client.announce(2)
       replica.outcome = APPLIED
       replica.control.setDiskFull(true)
-      return [behind, await client.announce(2), await client.announce(1)]
+      return [afterAppend, await client.announce(2), await client.announce(1)]
     },
-    gives: [NO_STORE, NO_STORE, '0 1 0 | '],
+    expected: [NO_STORE, NO_STORE, '0 1 0 | '],
   },
   {
     name: 'reports an unknown commit outcome',
@@ -305,35 +311,35 @@ const CASES: readonly Case[] = [
       replica.outcome = UNKNOWN
       return client.announce(1)
     },
-    gives: refused('tracker could not store this in time', 'deadline_exceeded'),
+    expected: rejection('tracker could not store this in time', 'deadline_exceeded'),
   },
   {
     name: 'times out a commit, and rejects changes while the pending queue is full',
-    with: { requestTimeoutMs: 100 },
+    options: { requestTimeoutMs: 100 },
     local: { slots: 1 },
     run: async (client, { replica }) => {
       replica.outcome = null
       return [await client.announce(1), await client.announce(2)]
     },
-    gives: [refused('tracker could not store this in time', 'deadline_exceeded'), BUSY],
+    expected: [rejection('tracker could not store this in time', 'deadline_exceeded'), BUSY],
   },
   {
     name: 'times out without a leader',
-    with: { requestTimeoutMs: 100 },
+    options: { requestTimeoutMs: 100 },
     run: async (client, { replica }) => {
       replica.control.setState(WAITING)
       return client.announce(1)
     },
-    gives: NO_LEADER,
+    expected: NO_LEADER,
   },
   {
     name: 'rejects requests without a leader when the wait queue is full',
-    with: { maxWaiting: 0 },
+    options: { maxWaiting: 0 },
     run: async (client, { replica }) => {
       replica.control.setState(WAITING)
       return client.announce(1)
     },
-    gives: NO_LEADER,
+    expected: NO_LEADER,
   },
   {
     name: 'serves waiting requests once there is a leader',
@@ -345,7 +351,7 @@ const CASES: readonly Case[] = [
       replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
       return Promise.all(pending)
     },
-    gives: ['0 2 0 | 7001', ['0 1 0']],
+    expected: ['0 2 0 | 7001', ['0 1 0']],
   },
   {
     name: 'responds without storing the peer when the table is full',
@@ -362,11 +368,11 @@ const CASES: readonly Case[] = [
       const result = await client.announce(1)
       return [result, await client.scrape(hash(1)), replica.store.counter('torrents_refused_full') - full]
     },
-    gives: ['0 0 0 | ', ['0 0 0'], 1],
+    expected: ['0 0 0 | ', ['0 0 0'], 1],
   },
   {
     name: 'responds to a rate-limited client without storing it, and stores other clients',
-    with: { floodThreshold: 1 },
+    options: { floodThreshold: 1 },
     run: async (client, { port, front }) => {
       const from = 'X-Forwarded-For: 8.8.8.9\r\n'
       const one = (n: number) =>
@@ -379,20 +385,20 @@ const CASES: readonly Case[] = [
       const result = await client.announce(1, {}, { 'x-forwarded-for': '8.8.8.9' })
       return [result, await client.announce(2, {}, { 'x-forwarded-for': '8.8.4.4' })]
     },
-    gives: ['0 0 0 | ', '0 1 0 | '],
+    expected: ['0 0 0 | ', '0 1 0 | '],
   },
 ]
 
-for (const [way, encoding] of Object.entries(ENCODINGS))
-  for (const { name, with: options, local, run, gives } of CASES)
-    test(`${way}: ${name}`, async (t) => {
+for (const [variant, encoding] of Object.entries(ENCODINGS))
+  for (const { name, options, local, run, expected } of CASES)
+    test(`${variant}: ${name}`, async (t) => {
       const setup = await setUp(t, { trustedProxies: ['127.0.0.0/8'], ...options }, local)
       const client: TestClient = {
         async announce(n, more = {}, from = FORWARDED) {
           const params = { infoHash: hash(1), peerId: hash(64 + n), port: 7000 + n, left: 5, ...more }
           const result = await encoding.announce(setup.port, params, from)
-          if ('reason' in result) return refused(result.reason, result.code)
-          assert.equal(result.own, from['x-forwarded-for'])
+          if ('reason' in result) return rejection(result.reason, result.code)
+          assert.equal(result.externalAddress, from['x-forwarded-for'])
           // A rate-limited announce gets a shorter interval.
           const minInterval = options?.floodThreshold === undefined ? 1600 : 269
           assert(result.interval > minInterval && result.interval <= 1800 && result.min === 60)
@@ -400,8 +406,9 @@ for (const [way, encoding] of Object.entries(ENCODINGS))
         },
         scrape: (...hashes) => encoding.scrape(setup.port, hashes),
       }
-      const expected = JSON.stringify(gives)
+      const expectedJson = JSON.stringify(expected)
       const byCode = (all: string, code: string) => all.replaceAll(`: ${code}"`, `: ${QUERY_CODES[code]}"`)
-      const wanted = encoding === byQuery ? Object.keys(QUERY_CODES).reduce(byCode, expected) : expected
+      const wanted =
+        encoding === byQuery ? Object.keys(QUERY_CODES).reduce(byCode, expectedJson) : expectedJson
       assert.deepEqual(JSON.parse(JSON.stringify(await run(client, setup))), JSON.parse(wanted))
     })

@@ -26,9 +26,9 @@ const unusable: readonly (readonly [string, Record<string, string | string[]>])[
   ['text after brackets', { 'X-Forwarded-For': '[2606:4700::1]x' }],
   ['only unsupported forwarding headers', { Forwarded: 'for=8.8.8.8', 'X-Real-IP': '8.8.8.8' }],
 ]
-for (const [way, headers] of Object.entries(PARSER_PATHS)) {
+for (const [variant, headers] of Object.entries(PARSER_PATHS)) {
   for (const [name, forwarded] of unusable)
-    test(`${way}: rejects the announce with a reason and stores no peer: ${name}`, async () => {
+    test(`${variant}: rejects the announce with a reason and stores no peer: ${name}`, async () => {
       const infoHash = hash(40)
       for (const claim of ['', '&ip=9.9.9.9', '&ipv4=9.9.9.9', '&ipv6=2606:4700::9']) {
         const options = { headers: { ...headers, ...forwarded } as Record<string, string> }
@@ -45,7 +45,7 @@ for (const [way, headers] of Object.entries(PARSER_PATHS)) {
       })
     })
 
-  test(`${way}: serves a scrape without X-Forwarded-For, because it needs no address`, async () => {
+  test(`${variant}: serves a scrape without X-Forwarded-For, because it needs no address`, async () => {
     const { status } = await get(port, `/scrape?info_hash=${'%28'.repeat(20)}`, { headers })
     assert.equal(status, 200)
   })
@@ -60,7 +60,7 @@ for (const [way, headers] of Object.entries(PARSER_PATHS)) {
     ['IPv6 with a port', '[2606:4700::1]:1234', '2606:4700::1'],
   ]
   for (const [name, value, peer] of usable)
-    test(`${way}: uses the forwarded address and ignores addresses in the query: ${name}`, async () => {
+    test(`${variant}: uses the forwarded address and ignores addresses in the query: ${name}`, async () => {
       const overrides = { infoHash: hash(41), numwant: 0 }
       const options = { headers: { ...headers, 'X-Forwarded-For': value } as Record<string, string> }
       const reply = await announce({ port }, 1, overrides, options)

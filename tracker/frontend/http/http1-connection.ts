@@ -6,7 +6,7 @@
 import type { Socket } from 'node:net'
 import { TLS_HANDSHAKE_BYTE } from '@skep/cli/tls/server-tls.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import type { Waiter } from './announce/pending-request.ts'
+import type { Responder } from './announce/pending-request.ts'
 import { httpResponse } from './announce/responses.ts'
 import type { ClientAddress } from './common/address.ts'
 import { errorCallResponse, type HttpResponse, MAX_CALL_BYTES, toHttpResponse } from './common/messages.ts'
@@ -15,7 +15,7 @@ import {
   CONNECTION_UNITS,
   type ConnectionSource,
   SLOW_PATH_UNITS,
-  unitsOf,
+  workUnitsOf,
 } from './common/scheduling.ts'
 import type { ConnectionOwner, UpgradeTarget } from './connection-owner.ts'
 import { MAX_HEAD_BYTES } from './fast-path.ts'
@@ -44,19 +44,19 @@ const UNREAD_MS = 30_000
 /** Time limit for a client to close its side after the last response, in milliseconds. */
 const LINGER_MS = 2000
 
-export class Connection implements Waiter, ConnectionSource {
-  gone = false
-  readonly form = null
+export class Http1Connection implements Responder, ConnectionSource {
+  disconnected = false
+  readonly codec = null
   readonly trusted: boolean
-  readonly asker: ClientAddress
-  readonly place: AddressQuota
+  readonly client: ClientAddress
+  readonly quota: AddressQuota
   readonly secure: boolean
   /** True if TLS is required and this connection does not use it. */
   private readonly needsTls: boolean
   /** Monotonic time of the last activity, in milliseconds. */
   private activeMs: number
   /** True once at least one response has been sent. */
-  private served = false
+  private hasResponded = false
   /** True while a response is pending. */
   private busy = false
   /** True while the connection waits for its next time slice. */
@@ -66,32 +66,32 @@ export class Connection implements Waiter, ConnectionSource {
   /** True once the last response has been written. */
   private closing = false
   /** True once the client has closed its sending side. It may still read. */
-  private ended = false
+  private clientEnded = false
   private paused = false
   /** Unprocessed input: pipelined requests or an incomplete one. */
-  private rest = ''
+  private input = ''
   /** Time at which the incomplete request started to arrive, or 0 if there is none. */
-  private partialMs = 0
+  private requestStartMs = 0
   private bufferedBytes = 0
-  private dropped = 0
+  private discardedBytes = 0
   /** The slow-path request in progress, if any. */
   private exchange: Http1Exchange | null = null
   /** True while a streaming response is being sent. */
   private streaming = false
   /** Resumes a slow-path response after backpressure. */
-  private drained: (() => void) | null = null
+  private onDrained: (() => void) | null = null
   /** True if the connection closes after the pending response. */
   private closeAfter = false
   private readonly socket: Socket
   private readonly owner: ConnectionOwner
 
-  constructor(socket: Socket, visitor: ConnectionSource, owner: ConnectionOwner, nowMs: number) {
+  constructor(socket: Socket, source: ConnectionSource, owner: ConnectionOwner, nowMs: number) {
     this.socket = socket
-    this.asker = visitor.asker
-    this.trusted = visitor.trusted
-    this.place = visitor.place
-    this.secure = visitor.secure
-    this.needsTls = owner.tls === 'required' && !visitor.secure
+    this.client = source.client
+    this.trusted = source.trusted
+    this.quota = source.quota
+    this.secure = source.secure
+    this.needsTls = owner.tls === 'required' && !source.secure
     this.owner = owner
     this.activeMs = nowMs
     socket.on('data', this.onData)
@@ -103,19 +103,19 @@ export class Connection implements Waiter, ConnectionSource {
 
   private readonly onData = (chunk: Buffer): void => {
     if (this.closing) {
-      this.dropped += chunk.length
-      if (this.dropped > MAX_LINGER_BYTES) this.socket.destroy()
+      this.discardedBytes += chunk.length
+      if (this.discardedBytes > MAX_LINGER_BYTES) this.socket.destroy()
       return
     }
     const text = chunk.toString('latin1', 0, chunk.length)
     if (this.busy || this.backpressured || this.queued) {
-      this.setBuffered(this.rest + text)
+      this.setBuffered(this.input + text)
       this.pause()
-    } else this.process(this.rest === '' ? text : this.rest + text)
+    } else this.process(this.input === '' ? text : this.input + text)
   }
 
   private readonly onEnd = (): void => {
-    this.ended = true
+    this.clientEnded = true
     // A half-closed client still gets its pending response. A stream never ends, so there a half-close counts
     // as a disconnect.
     if (this.streaming) this.socket.destroy()
@@ -126,66 +126,74 @@ export class Connection implements Waiter, ConnectionSource {
     this.activeMs = monotonicMs()
     if (!this.backpressured || this.socket.writableLength >= UNSENT_BYTES) return
     this.backpressured = false
-    this.account()
-    const { drained } = this
-    this.drained = null
-    drained?.()
+    this.updateBufferedBytes()
+    const { onDrained } = this
+    this.onDrained = null
+    onDrained?.()
     this.continue()
   }
 
   private readonly onError = (): void => void this.socket.destroy()
 
   private readonly onClose = (): void => {
-    this.gone = true
+    this.disconnected = true
     this.exchange?.abort()
-    this.rest = ''
-    this.owner.hold(-this.bufferedBytes)
+    this.input = ''
+    this.owner.trackBuffered(-this.bufferedBytes)
     this.bufferedBytes = 0
-    this.owner.left(this)
+    this.owner.onClosed(this)
   }
 
   /** Processes as many requests in `text` as the time slice allows, and buffers the rest. */
   private process(text: string): void {
-    const { owner, place } = this
-    const { tracker, plain, turns } = owner
+    const { owner, quota } = this
+    const { tracker, fastPath, budget } = owner
     const now = monotonicMs()
     this.activeMs = now
-    if (this.rest !== '') this.setBuffered('')
+    if (this.input !== '') this.setBuffered('')
     let units = CONNECTION_UNITS
     let out = ''
     let at = 0
     while (at < text.length) {
-      if (units <= 0 || !turns.roomFor(place)) {
+      if (units <= 0 || !budget.hasRoomFor(quota)) {
         this.queued = true
-        owner.later(this)
+        owner.defer(this)
         break
       }
       const from = at
-      if (this.exchange !== null || this.needsTls || !plain.read(text, at)) {
+      if (this.exchange !== null || this.needsTls || !fastPath.read(text, at)) {
         if (this.exchange === null && text.startsWith('\r\n', at)) {
           at += 2
           continue
         }
-        if (this.exchange === null && at === 0 && !this.served && this.detectOtherProtocol(text)) return
+        if (this.exchange === null && at === 0 && !this.hasResponded && this.detectOtherProtocol(text)) return
         // Earlier responses go first, because node:http may write `100 Continue` at once.
         if (out !== '') this.write(out)
         out = ''
         at = this.readSlowPath(text, at)
-        if (this.gone || this.closing) return
+        if (this.disconnected || this.closing) return
         break
       }
-      const asker = this.trusted ? owner.networks.client(plain.forwardedFor) : this.asker
-      this.closeAfter = plain.close
-      at = plain.next
-      this.busy = !tracker.request(plain.kind, plain.query, plain.queryFrom, plain.queryEnd, asker, this, now)
+      const client = this.trusted ? owner.networks.client(fastPath.forwardedFor) : this.client
+      this.closeAfter = fastPath.close
+      at = fastPath.next
+      this.busy = !tracker.request(
+        fastPath.kind,
+        fastPath.query,
+        fastPath.queryFrom,
+        fastPath.queryEnd,
+        client,
+        this,
+        now,
+      )
       const response = this.busy ? '' : httpResponse(tracker.status, tracker.body, this.closeAfter)
-      const cost = unitsOf(at - from, response.length)
+      const cost = workUnitsOf(at - from, response.length)
       units -= cost
-      turns.use(place, cost)
+      budget.charge(quota, cost)
       out += response
-      this.partialMs = 0
+      this.requestStartMs = 0
       if (this.busy) break
-      this.served = true
+      this.hasResponded = true
       if (this.closeAfter) {
         this.finish(out)
         return
@@ -197,7 +205,7 @@ export class Connection implements Waiter, ConnectionSource {
     }
     if (at < text.length) this.setBuffered(at === 0 ? text : text.slice(at))
     if (out !== '') this.write(out)
-    owner.worked()
+    owner.scheduleFlush()
     this.updateFlow()
   }
 
@@ -210,11 +218,11 @@ export class Connection implements Waiter, ConnectionSource {
     if (text.charCodeAt(0) === TLS_HANDSHAKE_BYTE && owner.tls !== 'off' && !this.secure) {
       this.queued = true
       this.setBuffered(text)
-      owner.handshake(this.place, () => {
-        if (this.gone) return
-        const { rest } = this
+      owner.scheduleHandshake(this.quota, () => {
+        if (this.disconnected) return
+        const { input } = this
         this.setBuffered('')
-        this.upgrade(rest, 'tls')
+        this.upgrade(input, 'tls')
       })
       return true
     }
@@ -235,7 +243,7 @@ export class Connection implements Waiter, ConnectionSource {
     socket.off('drain', this.onDrain)
     socket.off('error', this.onError)
     socket.off('close', this.onClose)
-    this.gone = true
+    this.disconnected = true
     this.exchange?.abort()
     this.owner.upgrade(this, socket, rest, to)
   }
@@ -251,13 +259,13 @@ export class Connection implements Waiter, ConnectionSource {
       if (isIncompleteHead(text, at)) return at
       this.exchange = new Http1Exchange((bytes, done) => this.writeSlowPath(bytes, done))
       at = this.exchange.readHead(text, at)
-      owner.turns.use(this.place, SLOW_PATH_UNITS)
+      owner.budget.charge(this.quota, SLOW_PATH_UNITS)
     }
     const { exchange } = this
     const { head, signal } = exchange
     const needsBody = head !== null && owner.router.needsBody(head)
     if (needsBody) at = exchange.readBody(text, at)
-    owner.turns.use(this.place, unitsOf(at - from, 0))
+    owner.budget.charge(this.quota, workUnitsOf(at - from, 0))
     if (head === null || exchange.errorStatus !== 0) this.sendError(exchange.errorStatus)
     else if (owner.webSockets && !this.needsTls && isWebSocket(head)) this.upgrade(text.slice(at), head)
     else if (exchange.bodyTooLarge) {
@@ -267,50 +275,50 @@ export class Connection implements Waiter, ConnectionSource {
         'resource_exhausted',
         `the request body exceeds ${MAX_CALL_BYTES} bytes`,
       )
-      void this.respond(exchange, { ...toHttpResponse(error), close: true })
+      void this.sendSlowPath(exchange, { ...toHttpResponse(error), close: true })
     } else if (exchange.complete || !needsBody)
-      void this.respond(
+      void this.sendSlowPath(
         exchange,
         owner.router.route({ head, body: exchange.takeBody(), source: this, signal }),
       )
     return at
   }
 
-  private async respond(
+  private async sendSlowPath(
     exchange: Http1Exchange,
     pending: HttpResponse | Promise<HttpResponse>,
   ): Promise<void> {
     this.busy = true
-    this.partialMs = 0
+    this.requestStartMs = 0
     const response = await pending
     this.streaming = !(response.body instanceof Uint8Array)
-    if (this.streaming && this.ended) this.socket.destroy()
+    if (this.streaming && this.clientEnded) this.socket.destroy()
     await exchange.send(response, (close) => {
       this.exchange = null
       this.streaming = false
       this.closeAfter = close
-      this.reply('')
+      this.completeRequest('')
     })
   }
 
   /** Writes part of a slow-path response. Calls `done` once there is no backpressure. */
   private writeSlowPath(bytes: Buffer, done: () => void): void {
-    if (this.gone) return
+    if (this.disconnected) return
     this.activeMs = monotonicMs()
     if (bytes.length > 0) this.write(bytes)
-    if (this.backpressured) this.drained = done
+    if (this.backpressured) this.onDrained = done
     else done()
   }
 
-  answer(status: number, body: string): void {
-    this.reply(httpResponse(status, body, this.closeAfter))
+  respond(status: number, body: string): void {
+    this.completeRequest(httpResponse(status, body, this.closeAfter))
   }
 
   /** Completes the pending request. `response` is the part of its response that has not been written yet. */
-  private reply(response: string): void {
-    if (this.gone) return
+  private completeRequest(response: string): void {
+    if (this.disconnected) return
     this.busy = false
-    this.served = true
+    this.hasResponded = true
     this.activeMs = monotonicMs()
     if (this.closeAfter) {
       this.finish(response)
@@ -322,9 +330,9 @@ export class Connection implements Waiter, ConnectionSource {
 
   /** Called when the connection's next time slice starts. */
   turn(): void {
-    if (this.gone) return
-    if (!this.owner.turns.roomFor(this.place)) {
-      this.owner.later(this)
+    if (this.disconnected) return
+    if (!this.owner.budget.hasRoomFor(this.quota)) {
+      this.owner.defer(this)
       return
     }
     this.queued = false
@@ -334,8 +342,8 @@ export class Connection implements Waiter, ConnectionSource {
   /** Continues with buffered input. */
   private continue(): void {
     if (this.busy || this.backpressured || this.queued || this.closing) return
-    if (this.rest === '') this.updateFlow()
-    else this.process(this.rest)
+    if (this.input === '') this.updateFlow()
+    else this.process(this.input)
   }
 
   /**
@@ -343,18 +351,18 @@ export class Connection implements Waiter, ConnectionSource {
    * the client is done.
    */
   private updateFlow(): void {
-    if (this.closing || this.gone) return
+    if (this.closing || this.disconnected) return
     if (this.busy || this.backpressured || this.queued) {
-      if (this.rest !== '') this.pause()
+      if (this.input !== '') this.pause()
       return
     }
-    const idle = this.rest === '' && this.exchange === null
-    this.partialMs = idle ? 0 : this.partialMs || this.activeMs
+    const idle = this.input === '' && this.exchange === null
+    this.requestStartMs = idle ? 0 : this.requestStartMs || this.activeMs
     if (this.paused) {
       this.paused = false
       this.socket.resume()
     }
-    if (!this.ended) return
+    if (!this.clientEnded) return
     if (idle) this.socket.end()
     else this.sendError(400)
   }
@@ -383,7 +391,7 @@ export class Connection implements Waiter, ConnectionSource {
     this.backpressured = true
     this.owner.counts.backpressure++
     this.pause()
-    this.account()
+    this.updateBufferedBytes()
   }
 
   /**
@@ -391,25 +399,25 @@ export class Connection implements Waiter, ConnectionSource {
    */
   private finish(out: string): void {
     this.closing = true
-    this.served = true
+    this.hasResponded = true
     this.socket.end(out, 'latin1')
     this.setBuffered('')
     if (this.paused) this.socket.resume()
-    this.owner.worked()
+    this.owner.scheduleFlush()
   }
 
   private setBuffered(rest: string): void {
     // Copy the text, because a slice would keep the whole chunk in memory.
-    this.rest = rest === '' ? '' : Buffer.from(rest, 'latin1').toString('latin1')
-    this.account()
+    this.input = rest === '' ? '' : Buffer.from(rest, 'latin1').toString('latin1')
+    this.updateBufferedBytes()
   }
 
-  private account(): void {
+  private updateBufferedBytes(): void {
     const bufferedBytes =
-      this.rest.length + (this.backpressured || this.closing ? this.socket.writableLength : 0)
-    const more = bufferedBytes - this.bufferedBytes
+      this.input.length + (this.backpressured || this.closing ? this.socket.writableLength : 0)
+    const delta = bufferedBytes - this.bufferedBytes
     this.bufferedBytes = bufferedBytes
-    if (more === 0 || this.owner.hold(more) || more < 0) return
+    if (delta === 0 || this.owner.trackBuffered(delta) || delta < 0) return
     this.owner.counts.bufferLimitExceeded++
     this.socket.destroy()
   }
@@ -423,7 +431,12 @@ export class Connection implements Waiter, ConnectionSource {
     const idleMs = nowMs - this.activeMs
     const unread = this.backpressured || socket.writableLength > 0
     if ((this.busy || this.queued) && !this.backpressured) return
-    if (this.partialMs !== 0 && nowMs - this.partialMs > FIRST_REQUEST_MS && !unread && !this.closing) {
+    if (
+      this.requestStartMs !== 0 &&
+      nowMs - this.requestStartMs > FIRST_REQUEST_MS &&
+      !unread &&
+      !this.closing
+    ) {
       owner.counts.connectionsTimedOut++
       this.sendError(408)
       return
@@ -433,7 +446,7 @@ export class Connection implements Waiter, ConnectionSource {
       : this.closing
         ? LINGER_MS
         : Math.min(
-            this.served ? KEEP_ALIVE_MS : FIRST_REQUEST_MS,
+            this.hasResponded ? KEEP_ALIVE_MS : FIRST_REQUEST_MS,
             nearLimit ? NEAR_LIMIT_IDLE_MS : KEEP_ALIVE_MS,
           )
     if (idleMs < timeoutMs) return
@@ -442,7 +455,7 @@ export class Connection implements Waiter, ConnectionSource {
   }
 
   /** Called on shutdown, after all pending requests have received their responses. */
-  farewell(): void {
+  shutdown(): void {
     this.socket.destroy()
   }
 

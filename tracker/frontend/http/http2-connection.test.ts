@@ -178,7 +178,7 @@ test("resets a stream whose request times out and keeps serving the connection's
   const incomplete = session.request({ ':method': 'POST', ':path': '/skep.tracker.v1.Tracker/Announce' })
   incomplete.on('error', () => {})
   incomplete.write('{')
-  const parked = send(session, `/announce?${query(1)}`)
+  const pending = send(session, `/announce?${query(1)}`)
   await until(() => front.counters().pendingNow === 1)
   sweepAfter(front, 9000)
   assert.equal(front.counters().streamsTimedOut, 0)
@@ -189,7 +189,7 @@ test("resets a stream whose request times out and keeps serving the connection's
   assert.deepEqual([front.counters().streamsTimedOut, front.counters().sessionsTimedOut], [1, 0])
   replica.outcome = 1
   replica.turn()
-  assert.equal((await parked).status, 200)
+  assert.equal((await pending).status, 200)
   session.close()
 })
 

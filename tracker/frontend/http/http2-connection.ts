@@ -11,7 +11,12 @@ import type { Socket } from 'node:net'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ClientAddress } from './common/address.ts'
 import { type HttpResponse, MAX_CALL_BYTES, type RequestHead } from './common/messages.ts'
-import { type AddressQuota, type ConnectionSource, SLOW_PATH_UNITS, unitsOf } from './common/scheduling.ts'
+import {
+  type AddressQuota,
+  type ConnectionSource,
+  SLOW_PATH_UNITS,
+  workUnitsOf,
+} from './common/scheduling.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
 import { parseTarget } from './routes.ts'
 
@@ -40,16 +45,16 @@ type Exchange = {
   readonly sinceMs: number
   body: Buffer<ArrayBuffer>
   /** Time at which the response was written, in monotonic milliseconds, or 0 if it has not been written. */
-  answeredMs: number
-  whole: boolean
+  respondedMs: number
+  complete: boolean
   /** True if the response is a stream. */
-  streams: boolean
-  held: number
+  streaming: boolean
+  bufferedBytes: number
 }
 
-export class Session {
-  readonly asker: ClientAddress
-  readonly place: AddressQuota
+export class Http2Connection {
+  readonly client: ClientAddress
+  readonly quota: AddressQuota
   private readonly socket: Socket
   private readonly session: ServerHttp2Session
   readonly trusted: boolean
@@ -59,7 +64,7 @@ export class Session {
   /** Complete requests that wait for their time slice, in order. */
   private waiting: Exchange[] = []
   private queued = false
-  private served = false
+  private hasResponded = false
   private activeMs: number
   private closingMs = 0
 
@@ -67,14 +72,14 @@ export class Session {
   constructor(
     socket: Socket,
     first: string,
-    visitor: ConnectionSource,
+    source: ConnectionSource,
     owner: ConnectionOwner,
     nowMs: number,
   ) {
-    this.asker = visitor.asker
-    this.place = visitor.place
-    this.trusted = visitor.trusted
-    this.secure = visitor.secure
+    this.client = source.client
+    this.quota = source.quota
+    this.trusted = source.trusted
+    this.secure = source.secure
     this.owner = owner
     this.activeMs = nowMs
     socket.unshift(Buffer.from(first, 'latin1'))
@@ -83,7 +88,7 @@ export class Session {
     socket.once('end', () => this.halfClosed())
     socket.once('close', () => {
       for (const exchange of this.open) this.end(exchange)
-      owner.left(this)
+      owner.onClosed(this)
     })
     this.session = performServerHandshake(socket, {
       settings: { maxConcurrentStreams: MAX_STREAMS, maxHeaderListSize: MAX_HEADER_BYTES },
@@ -100,8 +105,8 @@ export class Session {
    * closes. Incomplete requests and streaming responses are canceled, because they would never end.
    */
   private halfClosed(): void {
-    for (const { whole, streams, stream } of this.open)
-      if (!whole || streams) stream.close(constants.NGHTTP2_CANCEL)
+    for (const { complete, streaming, stream } of this.open)
+      if (!complete || streaming) stream.close(constants.NGHTTP2_CANCEL)
     this.closingMs ||= monotonicMs()
     this.session.close()
   }
@@ -114,10 +119,10 @@ export class Session {
       fields,
       sinceMs: now,
       body: Buffer.alloc(0),
-      answeredMs: 0,
-      whole: false,
-      streams: false,
-      held: 0,
+      respondedMs: 0,
+      complete: false,
+      streaming: false,
+      bufferedBytes: 0,
     }
     stream.on('error', () => {})
     stream.once('close', () => this.end(exchange))
@@ -136,8 +141,8 @@ export class Session {
   }
 
   private onRequestComplete(exchange: Exchange): void {
-    if (exchange.whole) return
-    exchange.whole = true
+    if (exchange.complete) return
+    exchange.complete = true
     this.waiting.push(exchange)
     if (!this.queued) this.turn()
   }
@@ -145,24 +150,24 @@ export class Session {
   /** Serves as many waiting requests as the current time slice allows. */
   turn(): void {
     this.queued = false
-    const { owner, place } = this
+    const { owner, quota } = this
     while (this.waiting.length > 0) {
-      if (!owner.turns.roomFor(place)) {
+      if (!owner.budget.hasRoomFor(quota)) {
         this.queued = true
-        owner.later(this)
+        owner.defer(this)
         break
       }
       const exchange = this.waiting.shift()!
       if (this.open.has(exchange)) this.serve(exchange)
     }
-    owner.worked()
+    owner.scheduleFlush()
   }
 
   private serve(exchange: Exchange): void {
     const { stream, fields, body } = exchange
-    this.served = true
+    this.hasResponded = true
     const target = text(fields[':path'])
-    this.owner.turns.use(this.place, unitsOf(target.length + body.length, 0) + SLOW_PATH_UNITS)
+    this.owner.budget.charge(this.quota, workUnitsOf(target.length + body.length, 0) + SLOW_PATH_UNITS)
     const { path, query } = parseTarget(target)
     const head: RequestHead = {
       httpVersion: '2.0',
@@ -190,24 +195,24 @@ export class Session {
     body: AsyncIterable<Uint8Array>,
   ): Promise<void> {
     const { stream } = exchange
-    exchange.streams = true
+    exchange.streaming = true
     // The client half-closed the connection in the meantime.
     if (this.closingMs !== 0) stream.close(constants.NGHTTP2_CANCEL)
     const waitForTrailers = trailer !== null
     if (this.isOpen(exchange)) stream.respond({ ':status': status, ...headers }, { waitForTrailers })
-    for await (const piece of body) {
+    for await (const chunk of body) {
       if (!this.isOpen(exchange)) return
       this.activeMs = monotonicMs()
       // Until it drains, the chunk counts as an unread response for the timeout.
-      exchange.answeredMs = this.activeMs
-      if (!this.hold(exchange, piece.length)) return
-      if (!stream.write(piece)) await drained(stream)
-      this.owner.hold(-exchange.held)
-      exchange.held = 0
-      exchange.answeredMs = 0
+      exchange.respondedMs = this.activeMs
+      if (!this.trackBuffered(exchange, chunk.length)) return
+      if (!stream.write(chunk)) await drained(stream)
+      this.owner.trackBuffered(-exchange.bufferedBytes)
+      exchange.bufferedBytes = 0
+      exchange.respondedMs = 0
     }
     if (!this.isOpen(exchange)) return
-    exchange.answeredMs = monotonicMs()
+    exchange.respondedMs = monotonicMs()
     if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(Object.fromEntries(trailer)))
     stream.end()
   }
@@ -221,9 +226,9 @@ export class Session {
    * Accounts for buffered response bytes. If the global limit is exceeded, closes the connection and returns
    * false.
    */
-  private hold(exchange: Exchange, bytes: number): boolean {
-    exchange.held = bytes
-    if (this.owner.hold(bytes)) return true
+  private trackBuffered(exchange: Exchange, bytes: number): boolean {
+    exchange.bufferedBytes = bytes
+    if (this.owner.trackBuffered(bytes)) return true
     this.owner.counts.bufferLimitExceeded++
     this.session.destroy()
     return false
@@ -237,8 +242,8 @@ export class Session {
     const { stream, fields } = exchange
     if (!this.isOpen(exchange)) return
     this.activeMs = monotonicMs()
-    exchange.answeredMs = this.activeMs
-    if (!this.hold(exchange, body.length)) return
+    exchange.respondedMs = this.activeMs
+    if (!this.trackBuffered(exchange, body.length)) return
     // Discard any request body that is still arriving.
     stream.resume()
     if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(Object.fromEntries(trailer)))
@@ -251,8 +256,8 @@ export class Session {
   }
 
   private end(exchange: Exchange): void {
-    if (this.open.delete(exchange)) this.owner.hold(-exchange.held)
-    exchange.held = 0
+    if (this.open.delete(exchange)) this.owner.trackBuffered(-exchange.bufferedBytes)
+    exchange.bufferedBytes = 0
   }
 
   /**
@@ -265,19 +270,19 @@ export class Session {
       if (nowMs - this.closingMs > CLOSING_MS && this.open.size === 0) socket.destroy()
     }
     for (const exchange of this.open) {
-      if (exchange.answeredMs !== 0) {
-        if (nowMs - exchange.answeredMs < UNREAD_MS) continue
+      if (exchange.respondedMs !== 0) {
+        if (nowMs - exchange.respondedMs < UNREAD_MS) continue
         owner.counts.sessionsTimedOut++
         socket.destroy()
         return
       }
-      if (exchange.whole || nowMs - exchange.sinceMs < FIRST_REQUEST_MS) continue
+      if (exchange.complete || nowMs - exchange.sinceMs < FIRST_REQUEST_MS) continue
       owner.counts.streamsTimedOut++
       exchange.stream.close(constants.NGHTTP2_CANCEL)
     }
     if (this.open.size > 0 || this.closingMs !== 0) return
     const timeoutMs = Math.min(
-      this.served ? IDLE_MS : FIRST_REQUEST_MS,
+      this.hasResponded ? IDLE_MS : FIRST_REQUEST_MS,
       nearLimit ? NEAR_LIMIT_IDLE_MS : IDLE_MS,
     )
     if (nowMs - this.activeMs < timeoutMs) return
@@ -287,7 +292,7 @@ export class Session {
   }
 
   /** Stops accepting streams. The connection closes after the last response. */
-  farewell(): void {
+  shutdown(): void {
     this.session.close()
   }
 
@@ -302,11 +307,11 @@ const text = (value: string | string[] | undefined): string =>
 /** Resolves when the stream has drained or closed. */
 const drained = (stream: ServerHttp2Stream): Promise<void> =>
   new Promise((resolve) => {
-    const go = (): void => {
-      stream.off('drain', go)
-      stream.off('close', go)
+    const done = (): void => {
+      stream.off('drain', done)
+      stream.off('close', done)
       resolve()
     }
-    stream.on('drain', go)
-    stream.on('close', go)
+    stream.on('drain', done)
+    stream.on('close', done)
   })

@@ -3,7 +3,7 @@
 // minutes after an accepted connection is reset.
 
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
-import { HttpOpenError } from './common/listen-error.ts'
+import { ListenError } from './common/listen-error.ts'
 
 /** Listen backlog. The connection limit can briefly be exceeded by this many connections. */
 const BACKLOG = 1024
@@ -14,34 +14,34 @@ export class Listeners {
   /** The hosts actually listened on. An address family that the machine lacks is skipped. */
   readonly hosts: string[] = []
   port: number
-  private readonly wanted: readonly string[]
-  private readonly connected: (socket: Socket) => void
+  private readonly requestedHosts: readonly string[]
+  private readonly onConnection: (socket: Socket) => void
   private readonly servers: Server[] = []
   /** True while the sockets are closed and connections are refused. */
   suspended = false
   private reopening = false
 
   constructor(hosts: readonly string[], port: number, connected: (socket: Socket) => void) {
-    this.wanted = hosts
+    this.requestedHosts = hosts
     this.port = port
-    this.connected = connected
+    this.onConnection = connected
   }
 
   /** Starts listening. Rejects with an HttpOpenError. `failed` is called if a socket fails later. */
   async open(failed: (error: Error) => void): Promise<void> {
-    for (const host of this.wanted) {
+    for (const host of this.requestedHosts) {
       const server = createServer(
         { allowHalfOpen: true, noDelay: true, highWaterMark: UNSENT_BYTES },
-        this.connected,
+        this.onConnection,
       )
       try {
         await this.listen(server, host)
       } catch (error) {
         const code = (error as NodeJS.ErrnoException).code ?? 'unknown'
-        const familyMissing = host === '::' && this.wanted.length > 1
+        const familyMissing = host === '::' && this.requestedHosts.length > 1
         if (familyMissing && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(code)) continue
         for (const other of this.servers) other.close()
-        throw new HttpOpenError(code, host, this.port)
+        throw new ListenError(code, host, this.port)
       }
       server.on('error', (error) => this.reopening || failed(error))
       this.servers.push(server)
@@ -51,7 +51,7 @@ export class Listeners {
   }
 
   private listen(server: Server, host: string): Promise<void> {
-    const ipv6Only = host === '::' && this.wanted.includes('0.0.0.0')
+    const ipv6Only = host === '::' && this.requestedHosts.includes('0.0.0.0')
     return new Promise((resolve, reject) => {
       server.once('error', reject)
       server.listen({ host, port: this.port, ipv6Only, backlog: BACKLOG }, () => {

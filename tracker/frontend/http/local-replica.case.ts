@@ -23,7 +23,7 @@ export type LocalReplicaOptions = {
   /** Maximum number of changes awaiting commit. Must be a power of two. */
   readonly slots?: number
   /** The cluster version. */
-  readonly level?: number
+  readonly clusterVersion?: number
 }
 
 export class LocalReplica {
@@ -62,8 +62,8 @@ export class LocalReplica {
         idKey: [1, 2],
         limits,
         settings: { ...DEFAULT_SETTINGS, ...options.settings },
-        ...(options.level === 1 ? {} : { hashKey: [1, 2, 3, 4] as const }),
-        level: options.level ?? MAX_CLUSTER_VERSION,
+        ...(options.clusterVersion === 1 ? {} : { hashKey: [1, 2, 3, 4] as const }),
+        level: options.clusterVersion ?? MAX_CLUSTER_VERSION,
       }),
     )
     this.control.setIntervalSeconds(1800)
@@ -88,7 +88,7 @@ export class LocalReplica {
   }
 
   /** Advances cluster time, in entries of at most 2 s each. */
-  pass(ms: number): void {
+  advanceTime(ms: number): void {
     for (let left = ms; left > 0; left -= 2000) {
       this.timeMs += Math.min(left, 2000)
       this.propose(batchEntry(this.timeMs, []))

@@ -45,7 +45,7 @@ test('reports malformed headers as broken instead of treating them as a request'
   ]
   for (const text of broken) assert.notEqual(read(text).split(':')[0], '192.0.2.1', text)
   assert.deepEqual(
-    broken.map(read).filter((result) => result !== 'broken'),
+    broken.map(read).filter((result) => result !== 'malformed'),
     ['none: PROXY\n'],
   )
 })

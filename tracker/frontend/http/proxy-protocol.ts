@@ -17,7 +17,7 @@ const V2_MAX_BYTES = 4096
 
 /** `client` is null if there is no header or the header names no client, as in a proxy's own health check. */
 type ProxyPreamble = { readonly client: ClientAddress | null; readonly rest: Buffer }
-type ParseResult = ProxyPreamble | 'partial' | 'broken'
+type ParseResult = ProxyPreamble | 'partial' | 'malformed'
 
 const header = new ProxyHeader('stream')
 
@@ -29,16 +29,19 @@ export function parseProxyPreamble(bytes: Buffer): ParseResult {
   const text = bytes.toString('latin1', 0, V1_MAX_BYTES)
   if (text.startsWith(V1)) {
     const [line, address] = V1_LINE.exec(text) ?? []
-    if (line === undefined) return text.includes('\n') || text.length === V1_MAX_BYTES ? 'broken' : 'partial'
+    if (line === undefined)
+      return text.includes('\n') || text.length === V1_MAX_BYTES ? 'malformed' : 'partial'
     const client = address === undefined ? null : parseAddress(address)
-    return address !== undefined && client === null ? 'broken' : { client, rest: bytes.subarray(line.length) }
+    return address !== undefined && client === null
+      ? 'malformed'
+      : { client, rest: bytes.subarray(line.length) }
   }
   if (text.startsWith(V2)) {
     if (bytes.length < V2_HEAD_BYTES) return 'partial'
     const length = V2_HEAD_BYTES + bytes.readUInt16BE(14)
-    if (length > V2_MAX_BYTES) return 'broken'
+    if (length > V2_MAX_BYTES) return 'malformed'
     if (bytes.length < length) return 'partial'
-    if (header.read(bytes, 0, length) !== length) return 'broken'
+    if (header.read(bytes, 0, length) !== length) return 'malformed'
     const client = header.kind === PROXY ? clientAddressFromBytes(header.addresses.slice(0, 16)) : null
     return { client, rest: bytes.subarray(length) }
   }
@@ -62,7 +65,7 @@ export function readProxyPreamble(socket: Socket, done: (preamble: ProxyPreamble
     if (more === null) return
     bytes = Buffer.concat([bytes, more])
     const read = parseProxyPreamble(bytes)
-    if (read !== 'partial') end(read === 'broken' ? null : read)
+    if (read !== 'partial') end(read === 'malformed' ? null : read)
   }
   socket.on('readable', onReadable).once('end', onClosed).once('close', onClosed)
 }

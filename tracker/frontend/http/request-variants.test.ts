@@ -18,7 +18,7 @@ type Variant = {
 }
 const close = 'Host: t\r\nConnection: close\r\n\r\n'
 const VARIANTS: { readonly [name: string]: Variant } = {
-  plain: { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${close}` },
+  fastPath: { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${close}` },
   fragmented: { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${close}`, pieces: 7 },
   'half-closed': {
     request: (method, target) => `${method} ${target} HTTP/1.1\r\n${close}`,
@@ -122,9 +122,9 @@ const CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
   ['an unknown page', 'GET', '/annouce', 404, /\/announce/],
   ['a target that is too long', 'GET', `/announce?${'a'.repeat(9000)}`, 414, /longer than/],
 ]
-for (const [way, variant] of Object.entries(VARIANTS))
+for (const [variantName, variant] of Object.entries(VARIANTS))
   for (const [name, method, target, status, pattern] of CASES)
-    test(`${way}: ${name}`, async () => {
+    test(`${variantName}: ${name}`, async () => {
       const { status: got, head, body } = await send(variant, method, target)
       assert.equal(got, status, head + body)
       if (got === 414) return
@@ -163,8 +163,8 @@ const MALFORMED: readonly (readonly [string, string, number])[] = [
 ]
 for (const [name, text, status] of MALFORMED)
   test(`rejects a malformed request and closes the connection: ${name}`, async () => {
-    const way: Variant = { request: () => text, halfClosed: name === 'an incomplete request' }
-    const { status: got, head } = await send(way, '', '')
+    const variant: Variant = { request: () => text, halfClosed: name === 'an incomplete request' }
+    const { status: got, head } = await send(variant, '', '')
     assert.equal(got, status)
     assert.match(head, /Connection: close/)
   })
@@ -173,8 +173,8 @@ test('does not parse a request body as the next request', async () => {
   const inner = `GET ${announce(1)} HTTP/1.1\r\nHost: t\r\n\r\n`
   const before = front.counters().announces
   for (const length of [`Content-Length: ${inner.length}`, 'Transfer-Encoding: chunked']) {
-    const way: Variant = { request: () => `GET /livez HTTP/1.1\r\nHost: t\r\n${length}\r\n\r\n${inner}` }
-    const { status, head } = await send(way, '', '')
+    const variant: Variant = { request: () => `GET /livez HTTP/1.1\r\nHost: t\r\n${length}\r\n\r\n${inner}` }
+    const { status, head } = await send(variant, '', '')
     assert.equal(status, 200)
     assert.match(head, /Connection: close/)
   }

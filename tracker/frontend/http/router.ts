@@ -2,7 +2,7 @@
 // tracker requests in less common forms. Tracker requests get the same responses as on the fast path.
 
 import { monotonicMs } from '../../threads/state.ts'
-import type { Waiter } from './announce/pending-request.ts'
+import type { Responder } from './announce/pending-request.ts'
 import { MAX_TARGET_BYTES } from './announce/query.ts'
 import { RETRY_AFTER_SECONDS, UNAVAILABLE } from './announce/responses.ts'
 import { ANNOUNCE, type HttpTracker, SCRAPE } from './announce/tracker.ts'
@@ -17,7 +17,7 @@ import {
   toHttpResponse,
 } from './common/messages.ts'
 import { type ConnectionSource, type IterationBudget, PAGE_UNITS } from './common/scheduling.ts'
-import { PAGE_FIELDS, type Page, type PageSources, pageOf, textPage } from './pages/pages.ts'
+import { PAGE_FIELDS, type Page, type PageSources, renderPage, textPage } from './pages/pages.ts'
 import { matchTrackerRoute, withPasskey } from './routes.ts'
 
 /** HTTP Strict Transport Security (RFC 6797) for 180 days. */
@@ -29,7 +29,7 @@ export type RouterOptions = {
   readonly pages: PageSources
   readonly counts: HttpCounts
   readonly networks: TrustedNetworks
-  readonly turns: IterationBudget
+  readonly budget: IterationBudget
   /** If true, plaintext requests are redirected to HTTPS. */
   readonly requireTls: boolean
   /** If true, pages served over TLS have a Strict-Transport-Security header. */
@@ -71,7 +71,7 @@ export class Router {
     }
     const client = source.trusted
       ? networks.client(headerValue(head.fields, 'x-forwarded-for'))
-      : source.asker
+      : source.client
     if (isRpc) return this.routeRpc(request, client)
     counts.slowPath++
     const { method, path, query } = head
@@ -92,7 +92,7 @@ export class Router {
     // The client has an announce URL with the wrong path. Clients show a tracker failure to their user.
     if (method === 'GET' && /(^|&)info(_|%5f)hash=/i.test(query)) {
       const { tracker } = this.options
-      tracker.misplaced()
+      tracker.failWrongPath()
       return trackerResponse(tracker.status, tracker.body)
     }
     return this.routeToPage(request)
@@ -100,7 +100,7 @@ export class Router {
 
   private async routeRpc(
     { head, body, source, signal }: HttpRequest,
-    asker: ClientAddress | null,
+    client: ClientAddress | null,
   ): Promise<HttpResponse> {
     const { rpc, counts, onError } = this.options
     const { httpVersion, method, path, fields } = head
@@ -110,7 +110,7 @@ export class Router {
     counts.calls++
     try {
       return toHttpResponse(
-        await rpc.handle({ httpVersion, method, path, fields, body, asker, secure, signal }),
+        await rpc.handle({ httpVersion, method, path, fields, body, client, secure, signal }),
       )
     } catch (error) {
       onError(error)
@@ -126,23 +126,23 @@ export class Router {
   ): Promise<HttpResponse> {
     const { tracker } = this.options
     return new Promise((resolve) => {
-      const waiter: Waiter = {
-        form: null,
-        get gone() {
+      const responder: Responder = {
+        codec: null,
+        get disconnected() {
           return signal.aborted
         },
-        answer: (status, body) => resolve(trackerResponse(status, body)),
+        respond: (status, body) => resolve(trackerResponse(status, body)),
       }
-      if (tracker.request(kind, query, 0, query.length, client, waiter, monotonicMs()))
-        waiter.answer(tracker.status, tracker.body)
+      if (tracker.request(kind, query, 0, query.length, client, responder, monotonicMs()))
+        responder.respond(tracker.status, tracker.body)
     })
   }
 
   private async routeToPage({ head, source }: HttpRequest): Promise<HttpResponse> {
-    const { counts, turns, pages, onError } = this.options
+    const { counts, budget, pages, onError } = this.options
     counts.pages++
-    turns.use(source.place, PAGE_UNITS)
-    const page = await pageOf(head, source.secure, pages).catch((error: unknown) => {
+    budget.charge(source.quota, PAGE_UNITS)
+    const page = await renderPage(head, source.secure, pages).catch((error: unknown) => {
       onError(error)
       return textPage(500, 'Internal error; see the tracker log')
     })
@@ -154,8 +154,8 @@ export class Router {
   }
 }
 
-const isLoopback = ({ asker, trusted }: ConnectionSource): boolean =>
-  !trusted && /^127\.|^::1$/.test(addressText(asker))
+const isLoopback = ({ client, trusted }: ConnectionSource): boolean =>
+  !trusted && /^127\.|^::1$/.test(addressText(client))
 
 /** Returns a redirect to the same URL over HTTPS, which tracker clients and browsers follow. */
 function redirectToTls({ host, path, query }: RequestHead): Page {
@@ -165,9 +165,13 @@ function redirectToTls({ host, path, query }: RequestHead): Page {
   return { ...textPage(307, message), fields: { Location: location } }
 }
 
-function pageResponse({ status, type, body, fields, bare }: Page): HttpResponse {
+function pageResponse({ status, type, body, fields, omitDefaultFields }: Page): HttpResponse {
   const bytes = typeof body === 'string' ? Buffer.from(body) : (body as Buffer<ArrayBuffer>)
-  const headers = { ...contentHeaders(status, type, bytes), ...(!bare && PAGE_FIELDS), ...fields }
+  const headers = {
+    ...contentHeaders(status, type, bytes),
+    ...(!omitDefaultFields && PAGE_FIELDS),
+    ...fields,
+  }
   return { status, headers, body: bytes }
 }
 

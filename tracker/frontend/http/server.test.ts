@@ -290,17 +290,17 @@ test('applies a pending change after its client disconnects', async (t) => {
 test('on shutdown, completes pending requests and rejects new ones', async (t) => {
   const { replica, port, front } = await setUp(t)
   replica.outcome = null
-  const parked = announce({ port }, 1)
+  const pending = announce({ port }, 1)
   await until(() => front.counters().pendingNow === 1)
-  const kept = connect(port, '127.0.0.1')
+  const keepAlive = connect(port, '127.0.0.1')
   await until(() => front.counters().connectionsNow === 2)
   const stopped = front.stop()
-  kept.write(`GET /announce?${query(2)} HTTP/1.1\r\nHost: t\r\n\r\n`)
-  const [refusal] = (await once(kept, 'data')) as [Buffer]
+  keepAlive.write(`GET /announce?${query(2)} HTTP/1.1\r\nHost: t\r\n\r\n`)
+  const [refusal] = (await once(keepAlive, 'data')) as [Buffer]
   assert.match(refusal.toString('latin1'), /503 [\s\S]*tracker is stopping/)
   replica.outcome = APPLIED
   replica.turn()
-  assert.equal((await parked).incomplete, 1)
+  assert.equal((await pending).incomplete, 1)
   await stopped
   await assert.rejects(get(port, '/livez'), { code: 'ECONNREFUSED' })
 })

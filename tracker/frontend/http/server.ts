@@ -13,19 +13,32 @@ import { Sweeper } from '../../threads/sweeper.ts'
 import { httpResponse } from './announce/responses.ts'
 import { HttpTracker } from './announce/tracker.ts'
 import { type ClientAddress, parseAddress, TrustedNetworks } from './common/address.ts'
-import { httpCounts, type HttpCounts } from './common/counters.ts'
-import { type AddressQuota, AddressQuotas, IterationBudget, MESSAGE_UNITS, unitsOf, type Schedulable, type ConnectionSource } from './common/scheduling.ts'
-import type { ConnectionOwner, UpgradeTarget, TrackedConnection } from './connection-owner.ts'
+import { type HttpCounts, httpCounts } from './common/counters.ts'
+import { headerValue, type RequestHead, type RpcHandler } from './common/messages.ts'
+import {
+  type AddressQuota,
+  AddressQuotas,
+  type ConnectionSource,
+  IterationBudget,
+  MESSAGE_UNITS,
+  type Schedulable,
+  workUnitsOf,
+} from './common/scheduling.ts'
+import type { ConnectionOwner, TrackedConnection, UpgradeTarget } from './connection-owner.ts'
 import { FastPathParser } from './fast-path.ts'
-import { Connection } from './http1-connection.ts'
-import { Session } from './http2-connection.ts'
+import { Http1Connection } from './http1-connection.ts'
+import { Http2Connection } from './http2-connection.ts'
 import { Listeners } from './listeners.ts'
 import { type PageSources, singleFlight } from './pages/pages.ts'
 import { readProxyPreamble } from './proxy-protocol.ts'
-import { Handshakes } from './tls-handshakes.ts'
-import { UpgradedConnection, type WebSocketHandler, type WebSocketShare, webSocketPasskey } from './websocket-upgrade.ts'
-import { headerValue, type RequestHead, type RpcHandler } from './common/messages.ts'
 import { Router } from './router.ts'
+import { TlsHandshakeQueue } from './tls-handshakes.ts'
+import {
+  UpgradedConnection,
+  type WebSocketHandler,
+  type WebSocketShare,
+  webSocketPasskey,
+} from './websocket-upgrade.ts'
 
 /** Interval at which waiting requests are checked, in milliseconds. */
 const SWEEP_MS = 50
@@ -91,7 +104,7 @@ export type RpcContext = {
   /** Maximum time to wait for a commit, in milliseconds. */
   readonly requestTimeoutMs: number
   /** Must be called after a request has been passed to the tracker. */
-  readonly worked: () => void
+  readonly scheduleFlush: () => void
 }
 
 export type TlsOptions = {
@@ -108,7 +121,10 @@ export type HttpFrontEnd = {
   /** The hosts actually listened on. An address family that the machine lacks is skipped. */
   readonly hosts: readonly string[]
   counters(): Record<string, number>
-  /** Stops accepting requests, waits up to about `requestTimeoutMs` for pending ones, and closes all connections. */
+  /**
+   * Stops accepting requests, waits up to about `requestTimeoutMs` for pending ones, and closes all
+   * connections.
+   */
   stop(): Promise<void>
   /** Resolves if a listening socket fails after startup. */
   readonly failed: Promise<Error>
@@ -123,39 +139,39 @@ export async function startHttp(options: HttpOptions): Promise<HttpFrontEnd> {
 class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   readonly tracker: HttpTracker
   readonly networks: TrustedNetworks
-  readonly plain = new FastPathParser()
-  readonly turns = new IterationBudget()
+  readonly fastPath = new FastPathParser()
+  readonly budget = new IterationBudget()
   readonly failed: Promise<Error>
   readonly counts = httpCounts()
   private readonly options: HttpOptions
   private readonly control: Control
   readonly router: Router
   private readonly listeners: Listeners
-  private readonly places: AddressQuotas
-  private readonly handshakes = new Handshakes()
+  private readonly quotas: AddressQuotas
+  private readonly handshakes = new TlsHandshakeQueue()
   private readonly connections = new Set<TrackedConnection>()
-  private readonly securing: TlsAcceptor | null
+  private readonly tlsAcceptor: TlsAcceptor | null
   private readonly rpc: RpcHandler
   /** Connections that wait for their next time slice, in order. */
   private queue: Schedulable[] = []
-  private heldBytes = 0
+  private bufferedBytes = 0
   private rejecting = 0
   private fail!: (error: Error) => void
   private sweeper: Sweeper | undefined
-  private sweptMs = 0
+  private lastSweepMs = 0
   private readonly denied: DeniedNetworks
-  private turning = false
+  private flushScheduled = false
   private stopped = false
 
   constructor(options: HttpOptions) {
     this.options = options
     this.control = new Control(options.control)
-    this.securing = options.tls ? new TlsAcceptor(options.tls.certificate) : null
+    this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
     this.networks = new TrustedNetworks(options.trustedProxies)
-    this.places = new AddressQuotas(
+    this.quotas = new AddressQuotas(
       Math.max(MIN_CONNECTIONS_PER_ADDRESS, Math.ceil(options.maxConnections / ADDRESS_SHARE_DIVISOR)),
     )
-    this.listeners = new Listeners(options.hosts, options.port, (socket) => this.connected(socket))
+    this.listeners = new Listeners(options.hosts, options.port, (socket) => this.onConnection(socket))
     this.failed = new Promise((resolve) => {
       this.fail = resolve
     })
@@ -169,13 +185,13 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       counts: this.counts,
       seed: (Math.random() * 2 ** 31) | 1,
     })
-    const { tracker, counts, networks, turns } = this
+    const { tracker, counts, networks, budget } = this
     this.rpc = options.rpc({
       tracker,
       store,
       counts,
       requestTimeoutMs: options.requestTimeoutMs,
-      worked: () => this.worked(),
+      scheduleFlush: () => this.scheduleFlush(),
     })
     const pages = {
       ...options,
@@ -188,7 +204,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       pages,
       counts,
       networks,
-      turns,
+      budget,
       requireTls: this.tls === 'required',
       hsts: options.tls?.hsts === true,
       onError: options.onError ?? (() => {}),
@@ -217,68 +233,68 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.sweeper = new Sweeper(SWEEP_MS, () => this.sweep())
   }
 
-  private connected(socket: Socket): void {
+  private onConnection(socket: Socket): void {
     const remote = socket.remoteAddress
     const trusted = remote !== undefined && this.networks.has(remote)
-    const asker = remote === undefined ? null : parseAddress(remote)
-    if (asker === null || this.stopped) {
+    const client = remote === undefined ? null : parseAddress(remote)
+    if (client === null || this.stopped) {
       socket.on('error', () => {})
       socket.destroy()
       return
     }
     this.counts.connections++
     this.sweeper?.wake()
-    if (trusted) this.readProxyHeader(socket, asker)
-    else this.enter(socket, asker, false)
+    if (trusted) this.readProxyHeader(socket, client)
+    else this.admit(socket, client, false)
   }
 
   /**
    * Reads an optional PROXY protocol header from a trusted proxy. If it names a client, the connection counts
    * as that client's.
    */
-  private readProxyHeader(socket: Socket, asker: ClientAddress): void {
-    const place = this.places.of(asker, true)
-    this.places.enter(place, asker)
-    const waiting = this.waiting(socket, asker, place)
+  private readProxyHeader(socket: Socket, client: ClientAddress): void {
+    const quota = this.quotas.get(client, true)
+    this.quotas.acquire(quota, client)
+    const waiting = this.trackSetup(socket, client, quota)
     socket.on('error', () => socket.destroy())
     readProxyPreamble(socket, (preamble) => {
-      this.left(waiting)
+      this.onClosed(waiting)
       if (preamble === null) {
         this.counts.badRequests++
         socket.destroy()
         return
       }
       if (preamble.rest.length > 0) socket.unshift(preamble.rest)
-      this.enter(socket, preamble.client ?? asker, preamble.client === null)
+      this.admit(socket, preamble.client ?? client, preamble.client === null)
     })
   }
 
   /** Tracks a connection that has no protocol handler yet, and closes it after a timeout. */
-  private waiting(socket: Socket, asker: ClientAddress, place: AddressQuota): TrackedConnection {
+  private trackSetup(socket: Socket, client: ClientAddress, quota: AddressQuota): TrackedConnection {
     const since = monotonicMs()
     const close = (): void => void socket.destroy()
     const sweep = (nowMs: number): void => {
       if (nowMs - since > SETUP_TIMEOUT_MS) close()
     }
-    const tracked: TrackedConnection = { asker, place, sweep, farewell: close, close }
+    const tracked: TrackedConnection = { client, quota, sweep, shutdown: close, close }
     this.connections.add(tracked)
     return tracked
   }
 
-  private enter(socket: Socket, asker: ClientAddress, trusted: boolean): void {
+  private admit(socket: Socket, client: ClientAddress, trusted: boolean): void {
     // Clients behind a trusted proxy are checked per request instead.
-    if (!trusted && this.denied.denies(asker.v6, asker.words)) {
+    if (!trusted && this.denied.denies(client.v6, client.words)) {
       this.deny(socket)
       return
     }
-    const place = this.places.of(asker, trusted)
-    if (place.open >= place.most) {
+    const quota = this.quotas.get(client, trusted)
+    if (quota.openConnections >= quota.maxConnections) {
       this.rejectOverLimit(socket)
       return
     }
-    this.places.enter(place, asker)
-    const visitor = { asker, trusted, place, secure: false }
-    this.connections.add(new Connection(socket, visitor, this, monotonicMs()))
+    this.quotas.acquire(quota, client)
+    const source = { client, trusted, quota, secure: false }
+    this.connections.add(new Http1Connection(socket, source, this, monotonicMs()))
     // Accept the connections that are already queued first, because closing the listener would reset them.
     if (this.connections.size >= this.options.maxConnections) setImmediate(this.suspendAccepting)
   }
@@ -305,21 +321,21 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     }
     this.rejecting++
     socket.once('close', () => this.rejecting--)
-    this.tracker.crowded()
-    this.refuse(socket)
+    this.tracker.failOverIpLimit()
+    this.sendFailureAndClose(socket)
   }
 
   /** Sends the tracker's current failure response and closes the connection. */
-  private refuse(socket: Socket): void {
+  private sendFailureAndClose(socket: Socket): void {
     socket.on('error', () => {})
     socket.setTimeout(REJECT_TIMEOUT_MS, () => socket.destroy())
     socket.resume()
     socket.end(httpResponse(this.tracker.status, this.tracker.body, true), 'latin1')
   }
 
-  handshake(place: AddressQuota, start: () => void): void {
-    this.handshakes.begin(place, start)
-    this.worked()
+  scheduleHandshake(quota: AddressQuota, start: () => void): void {
+    this.handshakes.schedule(quota, start)
+    this.scheduleFlush()
   }
 
   upgrade(
@@ -332,25 +348,25 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     if (to === 'tls') this.secure(connection, socket, rest)
     else if (to === 'http2') {
       this.counts.sessions++
-      this.connections.add(new Session(socket, rest, connection, this, monotonicMs()))
-    } else this.webSocket(connection, socket, to, rest)
+      this.connections.add(new Http2Connection(socket, rest, connection, this, monotonicMs()))
+    } else this.upgradeToWebSocket(connection, socket, to, rest)
   }
 
   /**
    * Performs the TLS handshake. The connection keeps the current certificate even if that is replaced later.
    */
-  private secure({ asker, place, trusted }: ConnectionSource, socket: Socket, hello: string): void {
-    const handshaking = this.waiting(socket, asker, place)
+  private secure({ client, quota, trusted }: ConnectionSource, socket: Socket, hello: string): void {
+    const handshaking = this.trackSetup(socket, client, quota)
     this.counts.tls++
-    this.securing!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
+    this.tlsAcceptor!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
       if (secured === null) {
         this.counts.tlsFailed++
-        this.left(handshaking)
+        this.onClosed(handshaking)
         return
       }
       this.connections.delete(handshaking)
-      const visitor = { asker, place, trusted, secure: true }
-      this.connections.add(new Connection(secured, visitor, this, monotonicMs()))
+      const source = { client, quota, trusted, secure: true }
+      this.connections.add(new Http1Connection(secured, source, this, monotonicMs()))
     })
   }
 
@@ -358,52 +374,53 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * Hands off a WebSocket. Behind a trusted proxy, it also counts against the limit of the forwarded client
    * address.
    */
-  private webSocket(
-    { asker, place, trusted }: ConnectionSource,
+  private upgradeToWebSocket(
+    { client, quota, trusted }: ConnectionSource,
     socket: Socket,
     head: RequestHead,
     rest: string,
   ): void {
     const forwarded = trusted ? this.networks.client(headerValue(head.fields, 'x-forwarded-for')) : null
-    const own = forwarded === null ? null : this.places.of(forwarded, false)
-    const upgraded = new UpgradedConnection(socket, place, asker, (it) => {
-      if (own !== null) this.places.leave(own, forwarded!)
-      this.left(it)
+    const forwardedQuota = forwarded === null ? null : this.quotas.get(forwarded, false)
+    const upgraded = new UpgradedConnection(socket, quota, client, (closed) => {
+      if (forwardedQuota !== null) this.quotas.release(forwardedQuota, forwarded!)
+      this.onClosed(closed)
     })
     this.connections.add(upgraded)
-    if (own !== null) this.places.enter(own, forwarded!)
+    if (forwardedQuota !== null) this.quotas.acquire(forwardedQuota, forwarded!)
     if (forwarded !== null && this.denied.denies(forwarded.v6, forwarded.words)) this.deny(socket)
-    else if (trusted && own === null) {
-      this.tracker.nobody()
-      this.refuse(socket)
-    } else if (own !== null && own.open > own.most) this.rejectOverLimit(socket)
+    else if (trusted && forwardedQuota === null) {
+      this.tracker.failNoClientAddress()
+      this.sendFailureAndClose(socket)
+    } else if (forwardedQuota !== null && forwardedQuota.openConnections > forwardedQuota.maxConnections)
+      this.rejectOverLimit(socket)
     else {
       this.counts.webSockets++
       const request = { ...head, passkey: webSocketPasskey(head) }
-      const share = this.shareOf(own ?? place, forwarded ?? asker)
+      const share = this.shareOf(forwardedQuota ?? quota, forwarded ?? client)
       this.options.webSockets!(socket, request, Buffer.from(rest, 'latin1'), share)
     }
   }
 
-  private shareOf(place: AddressQuota, from: ClientAddress): WebSocketShare {
-    const { turns } = this
+  private shareOf(quota: AddressQuota, from: ClientAddress): WebSocketShare {
+    const { budget } = this
     return {
       from,
-      room: () => turns.roomFor(place),
+      hasRoom: () => budget.hasRoomFor(quota),
       use: (requestBytes, responseBytes) => {
-        turns.use(place, MESSAGE_UNITS + unitsOf(requestBytes, responseBytes))
-        this.worked()
+        budget.charge(quota, MESSAGE_UNITS + workUnitsOf(requestBytes, responseBytes))
+        this.scheduleFlush()
       },
-      later: (task) => {
-        this.later(task)
-        this.worked()
+      defer: (task) => {
+        this.defer(task)
+        this.scheduleFlush()
       },
     }
   }
 
-  left(connection: TrackedConnection): void {
+  onClosed(connection: TrackedConnection): void {
     this.connections.delete(connection)
-    this.places.leave(connection.place, connection.asker)
+    this.quotas.release(connection.quota, connection.client)
     this.resumeAccepting()
   }
 
@@ -418,37 +435,37 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     if (!this.stopped && this.connections.size <= maxConnections - spare) void this.listeners.resume()
   }
 
-  hold(bytes: number): boolean {
-    this.heldBytes += bytes
-    return this.heldBytes <= MAX_BUFFERED_BYTES
+  trackBuffered(bytes: number): boolean {
+    this.bufferedBytes += bytes
+    return this.bufferedBytes <= MAX_BUFFERED_BYTES
   }
 
-  later(task: Schedulable): void {
+  defer(task: Schedulable): void {
     this.queue.push(task)
   }
 
   /** Schedules the end-of-iteration work, at most once per event loop iteration. */
-  worked(): void {
-    if (this.turning) return
-    this.turning = true
-    setImmediate(this.endTurn)
+  scheduleFlush(): void {
+    if (this.flushScheduled) return
+    this.flushScheduled = true
+    setImmediate(this.endIteration)
   }
 
   /**
    * Runs the queued connections, publishes the iteration's changes as one batch, and waits for their
    * outcomes.
    */
-  private readonly endTurn = (): void => {
-    this.turning = false
-    this.turns.next()
-    if (this.handshakes.turn()) this.worked()
+  private readonly endIteration = (): void => {
+    this.flushScheduled = false
+    this.budget.next()
+    if (this.handshakes.nextIteration()) this.scheduleFlush()
     if (this.queue.length > 0) {
       const queue = this.queue
       this.queue = []
       let next = 0
-      while (next < queue.length && this.turns.room) queue[next++]!.turn()
+      while (next < queue.length && this.budget.hasRoom) queue[next++]!.turn()
       this.queue = queue.slice(next).concat(this.queue)
-      this.worked()
+      this.scheduleFlush()
     }
     this.tracker.pending.publish(this.control)
     this.tracker.pending.watchOutcomes(this.drain)
@@ -457,20 +474,20 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   /** Processes the outcomes that have arrived. Returns true if some responses must be retried. */
   private readonly drain = (): boolean => {
     this.tracker.drain()
-    if (this.tracker.pending.unpublished) this.worked()
+    if (this.tracker.pending.unpublished) this.scheduleFlush()
     return this.tracker.hasRetries
   }
 
   private sweep(): boolean {
     const now = monotonicMs()
     this.tracker.sweep(now)
-    if (this.tracker.pending.unpublished) this.worked()
-    if (now - this.sweptMs >= 1000) this.sweepConnections(now)
+    if (this.tracker.pending.unpublished) this.scheduleFlush()
+    if (now - this.lastSweepMs >= 1000) this.sweepConnections(now)
     return this.connections.size + this.tracker.pending.size + this.tracker.waitingNow > 0
   }
 
   private sweepConnections(now: number): void {
-    this.sweptMs = now
+    this.lastSweepMs = now
     this.denied.refresh()
     const nearLimit = this.connections.size * 100 > this.options.maxConnections * NEAR_LIMIT_PERCENT
     for (const connection of this.connections) connection.sweep(now, nearLimit)
@@ -494,15 +511,18 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tracker.stop()
     this.tracker.sweep(monotonicMs())
     this.tracker.pending.publish(this.control)
-    const until = monotonicMs() + this.options.requestTimeoutMs + 4 * SWEEP_MS
-    while ((this.tracker.pending.size > 0 || this.rpc.inFlight > 0) && monotonicMs() < until)
+    const deadline = monotonicMs() + this.options.requestTimeoutMs + 4 * SWEEP_MS
+    while ((this.tracker.pending.size > 0 || this.rpc.inFlight > 0) && monotonicMs() < deadline)
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
     this.sweeper?.stop()
     // Give the last responses one event loop iteration to be flushed.
     await new Promise((resolve) => setImmediate(resolve))
-    for (const connection of this.connections) connection.farewell()
-    const leaving = monotonicMs() + SHUTDOWN_GRACE_MS
-    while ([...this.connections].some((each) => each instanceof Session) && monotonicMs() < leaving)
+    for (const connection of this.connections) connection.shutdown()
+    const graceDeadline = monotonicMs() + SHUTDOWN_GRACE_MS
+    while (
+      [...this.connections].some((each) => each instanceof Http2Connection) &&
+      monotonicMs() < graceDeadline
+    )
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
     for (const connection of this.connections) connection.close()
     await new Promise((resolve) => setImmediate(resolve))

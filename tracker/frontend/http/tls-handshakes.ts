@@ -6,12 +6,12 @@ import type { AddressQuota } from './common/scheduling.ts'
 /** Maximum number of handshakes started per iteration, over all addresses. They take about 5 ms together. */
 const MAX_PER_ITERATION = 4
 
-export class Handshakes {
+export class TlsHandshakeQueue {
   private readonly waiting = new Map<AddressQuota, (() => void)[]>()
   private started = 0
 
   /** Calls `start` now or in a later iteration. */
-  begin(source: AddressQuota, start: () => void): void {
+  schedule(source: AddressQuota, start: () => void): void {
     const queue = this.waiting.get(source)
     if (queue !== undefined) queue.push(start)
     else if (this.started === MAX_PER_ITERATION || this.waiting.size > 0) this.waiting.set(source, [start])
@@ -22,7 +22,7 @@ export class Handshakes {
   }
 
   /** Starts a new iteration. Returns true if handshakes are still waiting. */
-  turn(): boolean {
+  nextIteration(): boolean {
     this.started = 0
     for (const [source, queue] of this.waiting) {
       if (this.started === MAX_PER_ITERATION) break

@@ -23,10 +23,10 @@ async function setUpWebSockets(t: TestContext, http: Partial<HttpOptions> = {}) 
     ...http,
   })
   /** Sends `text` and resolves to the first response data. The connection stays open. */
-  const want = (text: string): Promise<{ socket: Socket; said: string }> =>
+  const want = (text: string): Promise<{ socket: Socket; fields: string }> =>
     new Promise((resolve) => {
       const socket = connect(port, '127.0.0.1', () => socket.write(text, 'latin1'))
-      socket.once('data', (data) => resolve({ socket, said: data.toString('latin1') }))
+      socket.once('data', (data) => resolve({ socket, fields: data.toString('latin1') }))
       t.after(() => socket.destroy())
     })
   return { taken, front, port, want }
@@ -55,11 +55,11 @@ test('behind a trusted proxy, limits WebSockets per forwarded address and reject
   const { want, front } = await setUpWebSockets(t, { trustedProxies: ['127.0.0.1'] })
   const from = (address: string) => want(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
   // The per-address limit is a quarter of 100 connections.
-  for (let i = 0; i < 25; i++) assert.match((await from('8.8.8.8')).said, /101/)
-  assert.match((await from('8.8.8.8')).said, /^HTTP\/1\.1 503 .*too many connections from your address/s)
+  for (let i = 0; i < 25; i++) assert.match((await from('8.8.8.8')).fields, /101/)
+  assert.match((await from('8.8.8.8')).fields, /^HTTP\/1\.1 503 .*too many connections from your address/s)
   const other = await from('8.8.4.4')
-  assert.match(other.said, /101/)
-  assert.match((await want(upgradeRequest())).said, /X-Forwarded-For/)
+  assert.match(other.fields, /101/)
+  assert.match((await want(upgradeRequest())).fields, /X-Forwarded-For/)
   assert.equal(front.counters().webSockets, 26)
 })
 
@@ -75,8 +75,8 @@ test('WebSockets from one address share its time slice and do not affect other a
   for (const address of ['8.8.8.8', '8.8.8.8', '8.8.4.4'])
     await want(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
   const [one, same, other] = shares
-  while (one!.room()) one!.use(60_000, 1000)
-  assert.deepEqual([same!.room(), other!.room()], [false, true])
-  await new Promise<void>((resolve) => same!.later({ turn: resolve }))
-  assert(one!.room())
+  while (one!.hasRoom()) one!.use(60_000, 1000)
+  assert.deepEqual([same!.hasRoom(), other!.hasRoom()], [false, true])
+  await new Promise<void>((resolve) => same!.defer({ turn: resolve }))
+  assert(one!.hasRoom())
 })

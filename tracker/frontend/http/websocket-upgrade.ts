@@ -13,9 +13,9 @@ import { matchRelayRoute, matchTrackerRoute } from './routes.ts'
  */
 export type WebSocketShare = {
   readonly from: ClientAddress
-  room(): boolean
+  hasRoom(): boolean
   use(requestBytes: number, responseBytes: number): void
-  later(turner: Schedulable): void
+  defer(task: Schedulable): void
 }
 
 /** Takes over upgraded sockets. `rest` holds the bytes that were read after the request head. */
@@ -36,26 +36,26 @@ export const webSocketPasskey = ({ path, query }: RequestHead): string | null =>
   (matchTrackerRoute(path) ?? matchRelayRoute(path))?.passkey ?? new URLSearchParams(query).get('t')
 
 export class UpgradedConnection {
-  readonly place: AddressQuota
-  readonly asker: ClientAddress
+  readonly quota: AddressQuota
+  readonly client: ClientAddress
   private readonly socket: Socket
 
   constructor(
     socket: Socket,
-    place: AddressQuota,
-    asker: ClientAddress,
+    quota: AddressQuota,
+    client: ClientAddress,
     onClose: (connection: UpgradedConnection) => void,
   ) {
     this.socket = socket
-    this.place = place
-    this.asker = asker
+    this.quota = quota
+    this.client = client
     socket.once('close', () => onClose(this))
   }
 
   /** The WebSocket handler is responsible for timeouts and shutdown. */
   sweep(): void {}
 
-  farewell(): void {}
+  shutdown(): void {}
 
   close(): void {
     this.socket.destroy()

@@ -51,7 +51,7 @@ class ListingThread implements Listing {
     this.onEnd = onEnd
   }
 
-  async call({ signal, asker, ...request }: CallRequest): Promise<CallResponse> {
+  async call({ signal, client: asker, ...request }: CallRequest): Promise<CallResponse> {
     if (this.stopped) return errorCallResponse(503, 'unavailable', 'tracker is stopping')
     if (this.pending.size >= MAX_CALLS)
       return errorCallResponse(503, 'unavailable', 'too many concurrent listing requests; try again')

@@ -7,7 +7,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { createContextKey, createContextValues } from '@connectrpc/connect'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { Store } from '../../swarm/table/store.ts'
-import { Service } from '../rpc/service.ts'
+import { RpcDispatcher } from '../rpc/service.ts'
 import { listSwarms } from './list.ts'
 import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
 import { Paginator } from './pages.ts'
@@ -22,7 +22,7 @@ const store = new Store((workerData as ListingData).store)
 const pages = new Paginator(store, randomBytes(6).toString('hex'))
 const watchers = new Watchers(store)
 const calls = new Map<number, Call>()
-const service = new Service((router) => {
+const service = new RpcDispatcher((router) => {
   router.rpc(Tracker.method.listSwarms, (request) => listSwarms(store, pages, request))
   router.rpc(Tracker.method.watchSwarms, (request, { signal, values }) =>
     watchers.watch(request, values.get(CLIENT), signal),
@@ -37,8 +37,8 @@ async function handleCall({
   const call: Call = { abortController: new AbortController(), stream: null, trailer: null }
   calls.set(id, call)
   const context = createContextValues().set(CLIENT, client)
-  const callRequest = { ...request, asker: null, signal: call.abortController.signal }
-  const { status, header, body, trailer } = await service.answer(callRequest, context)
+  const callRequest = { ...request, client: null, signal: call.abortController.signal }
+  const { status, header, body, trailer } = await service.handle(callRequest, context)
   const unaryBody = body instanceof Uint8Array ? body : null
   if (unaryBody !== null) calls.delete(id)
   else if (!calls.has(id)) return

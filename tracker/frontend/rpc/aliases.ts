@@ -50,25 +50,25 @@ async function* translatedBody(
   body: AsyncIterable<Uint8Array>,
   isStream: boolean,
 ): AsyncGenerator<Uint8Array> {
-  const held: Uint8Array[] = []
+  const buffered: Uint8Array[] = []
   let size = 0
   for await (const chunk of body) {
-    held.push(chunk)
+    buffered.push(chunk)
     size += chunk.length
-    if (size > MAX_TRANSLATED_BYTES) yield* held.splice(0)
+    if (size > MAX_TRANSLATED_BYTES) yield* buffered.splice(0)
   }
-  if (held.length === 0) return
-  const whole = Buffer.concat(held)
+  if (buffered.length === 0) return
+  const complete = Buffer.concat(buffered)
   const start = isStream ? ENVELOPE_BYTES : 0
-  if (isStream && (size < start || whole.readUInt32BE(1) !== size - start)) return yield whole
+  if (isStream && (size < start || complete.readUInt32BE(1) !== size - start)) return yield complete
   // Latin-1 maps bytes to characters one to one, so all other bytes are preserved.
-  const text = whole
+  const text = complete
     .toString('latin1', start)
     .replace(
       DEPRECATED_MEMBER,
       (_, key: string, prefix?: string) =>
         `"${REQUEST_FIELD_ALIASES[key]}":${prefix === undefined ? '' : `"${ENUM_PREFIX_ALIASES[prefix]}`}`,
     )
-  if (isStream) whole.writeUInt32BE(text.length, 1)
-  yield Buffer.concat([whole.subarray(0, start), Buffer.from(text, 'latin1')])
+  if (isStream) complete.writeUInt32BE(text.length, 1)
+  yield Buffer.concat([complete.subarray(0, start), Buffer.from(text, 'latin1')])
 }

@@ -12,7 +12,7 @@ import type {
 import type { Publication } from '../../swarm/table/publications.ts'
 import type { PresentedCredential, SignedCall } from '../auth/presented-credential.ts'
 import type { FailureKind, RequestCodec } from '../http/announce/codec.ts'
-import type { Waiter } from '../http/announce/pending-request.ts'
+import type { Responder } from '../http/announce/pending-request.ts'
 import type { AnnounceQuery, ScrapeQuery } from '../http/announce/query.ts'
 import type { Counts, Intervals } from '../http/announce/responses.ts'
 import { addressText, type ClientAddress } from '../http/common/address.ts'
@@ -21,11 +21,11 @@ import { addressText, type ClientAddress } from '../http/common/address.ts'
  * The same codes as in the control API. After Unavailable a client can retry. After DeadlineExceeded it
  * should check whether the change took effect.
  */
-const CODES: { readonly [why in FailureKind]: Code } = {
+const CODES: { readonly [cause in FailureKind]: Code } = {
   invalid: Code.InvalidArgument,
   unauthenticated: Code.Unauthenticated,
   forbidden: Code.PermissionDenied,
-  nobody: Code.FailedPrecondition,
+  noClientAddress: Code.FailedPrecondition,
   unavailable: Code.Unavailable,
   unknown: Code.DeadlineExceeded,
 }
@@ -33,7 +33,7 @@ const CODES: { readonly [why in FailureKind]: Code } = {
 export type RpcAnnounce = {
   readonly infoHash: Uint8Array
   readonly peerId: Uint8Array
-  readonly said: Parameters<AnnounceQuery['fill']>[2]
+  readonly fields: Parameters<AnnounceQuery['fill']>[2]
 }
 /** The credential that an RPC caller presents. */
 export type Credential = {
@@ -44,10 +44,10 @@ export type Credential = {
 export type AnnounceMessage = MessageInitShape<typeof AnnounceResponseSchema>
 type ScrapeMessage = MessageInitShape<typeof ScrapeResponseSchema>
 
-export class MessageCodec implements RequestCodec, Waiter {
-  gone = false
-  readonly form = this
-  private readonly said: RpcAnnounce | null
+export class MessageCodec implements RequestCodec, Responder {
+  disconnected = false
+  readonly codec = this
+  private readonly fields: RpcAnnounce | null
   private readonly infoHashes: readonly Uint8Array<ArrayBuffer>[]
   private readonly credential: Credential
   private announceMessage: AnnounceMessage = {}
@@ -57,40 +57,40 @@ export class MessageCodec implements RequestCodec, Waiter {
 
   /** Pass either an announce or the info_hashes to scrape. */
   constructor(
-    said: RpcAnnounce | null,
+    fields: RpcAnnounce | null,
     infoHashes: readonly Uint8Array<ArrayBuffer>[],
     credential: Credential,
   ) {
     this.credential = credential
-    this.said = said
+    this.fields = fields
     this.infoHashes = infoHashes
   }
 
   /** Registers the callback for a deferred response. */
-  begin(done: () => void): void {
+  onDeferredResponse(done: () => void): void {
     this.done = done
   }
 
-  answer(): void {
+  respond(): void {
     this.done()
   }
 
   readAnnounce(query: AnnounceQuery): void {
-    const { infoHash, peerId, said } = this.said!
-    query.fill(infoHash, peerId, said)
+    const { infoHash, peerId, fields } = this.fields!
+    query.fill(infoHash, peerId, fields)
   }
 
   readScrape(query: ScrapeQuery): void {
     query.fill(this.infoHashes)
   }
 
-  show(presented: PresentedCredential): void {
+  readCredential(presented: PresentedCredential): void {
     const { passkey, signed } = this.credential
     if (signed !== null) presented.parseSignedCall(signed)
     else if (passkey !== '') presented.parsePasskeyText(passkey, 0, passkey.length)
   }
 
-  announced(
+  onAnnounced(
     { seeders, leechers, completed }: Counts,
     { interval, min }: Intervals,
     client: ClientAddress,
@@ -110,7 +110,7 @@ export class MessageCodec implements RequestCodec, Waiter {
     this.announceMessage = { peers, ...counts, ...intervals, externalAddress: addressText(client) }
   }
 
-  scraped(counts: readonly Counts[]): void {
+  onScraped(counts: readonly Counts[]): void {
     this.scrapeMessage = {
       swarms: counts.map(({ seeders, leechers, completed }, i) => ({
         infoHash: this.infoHashes[i]!,
@@ -121,8 +121,8 @@ export class MessageCodec implements RequestCodec, Waiter {
     }
   }
 
-  failed(why: FailureKind, reason: string): void {
-    this.failure = new ConnectError(reason, CODES[why])
+  onFailed(cause: FailureKind, reason: string): void {
+    this.failure = new ConnectError(reason, CODES[cause])
   }
 
   /** Returns the announce response, or throws the ConnectError that the request failed with. */

@@ -12,22 +12,26 @@ export type NamedPeer = { readonly name: string; readonly address: string; reado
 
 export class NamedPeers {
   /** Ordered oldest first. */
-  private readonly entries = new Map<string, { name: string; address: string; atMs: number }>()
+  private readonly entries = new Map<string, { name: string; address: string; lastSeenMs: number }>()
 
   /** Records a peer's name. `rawName` is untrusted and is sanitized here. */
-  note(rawName: string, address: string, nowMs: number): void {
+  record(rawName: string, address: string, nowMs: number): void {
     const name = publishedName(rawName)
     const key = `${address} ${name}`
     this.entries.delete(key)
-    this.entries.set(key, { name, address, atMs: nowMs })
+    this.entries.set(key, { name, address, lastSeenMs: nowMs })
     if (this.entries.size > MAX_NAMES) this.entries.delete(this.entries.keys().next().value!)
   }
 
   /** Returns the unexpired names, newest first. */
   list(nowMs: number): NamedPeer[] {
     return [...this.entries.values()]
-      .filter(({ atMs }) => nowMs - atMs < NAME_TTL_MS)
-      .map(({ name, address, atMs }) => ({ name, address, ageSeconds: Math.floor((nowMs - atMs) / 1000) }))
+      .filter(({ lastSeenMs }) => nowMs - lastSeenMs < NAME_TTL_MS)
+      .map(({ name, address, lastSeenMs }) => ({
+        name,
+        address,
+        ageSeconds: Math.floor((nowMs - lastSeenMs) / 1000),
+      }))
       .reverse()
   }
 }

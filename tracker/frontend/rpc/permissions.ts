@@ -8,7 +8,7 @@ import { Code, ConnectError } from '@connectrpc/connect'
  * replacing publications. `invalid`: the token is invalid. `rateLimited`: it is invalid, and the address has
  * exceeded its limit of invalid tokens.
  */
-export type RpcPermission = 'anybody' | 'read' | 'write' | 'wrong' | 'wrong again'
+export type RpcPermission = 'anonymous' | 'read' | 'write' | 'invalid' | 'rateLimited'
 
 const AUTH_HINT = 'authorization: Bearer TOKEN'
 const READ_TOKEN_HINT = `${AUTH_HINT}; skep ctl token prints a read-only token`
@@ -23,12 +23,12 @@ export function throwReadDenied(permission: RpcPermission): never {
 
 /** Throws a ConnectError if the caller presented an invalid token. */
 function assertValidToken(permission: RpcPermission): void {
-  if (permission === 'wrong')
+  if (permission === 'invalid')
     throw new ConnectError(
       'invalid token: it was revoked, has expired, or belongs to another cluster',
       Code.Unauthenticated,
     )
-  if (permission === 'wrong again')
+  if (permission === 'rateLimited')
     throw new ConnectError('too many invalid tokens from your address', Code.ResourceExhausted)
 }
 

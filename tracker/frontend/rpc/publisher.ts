@@ -44,23 +44,23 @@ export type PublisherOptions = {
 }
 
 export class Publisher {
-  private readonly o: PublisherOptions
+  private readonly options: PublisherOptions
   private readonly row: SwarmRow
   private readonly rateLimit = new AddressTokenBuckets(PUBLICATION_BURST, PUBLICATION_REFILL_MS)
 
   constructor(options: PublisherOptions) {
-    this.o = options
+    this.options = options
     this.row = new SwarmRow(options.store)
   }
 
   /** Handles one Publish call. `announce` registers the caller as a seeder. Rejects with a ConnectError. */
-  async answer(
+  async handle(
     request: PublishRequest,
     client: ClientAddress | null,
     permission: RpcPermission,
     announce: (fields: RpcAnnounce) => Promise<AnnounceMessage>,
   ): Promise<PublishResult> {
-    const { store, counts } = this.o
+    const { store, counts } = this.options
     counts.publishes++
     assertMayPublish(permission, store.settings.publish)
     if (store.clusterVersion < PUBLICATIONS_MIN_VERSION) throw clusterVersionError(store.clusterVersion)
@@ -90,7 +90,7 @@ export class Publisher {
   }
 
   private async write(request: PublishRequest, byToken: boolean): Promise<void> {
-    const { publish, requestTimeoutMs, store } = this.o
+    const { publish, requestTimeoutMs, store } = this.options
     const { name, sizeBytes, pieceLengthBytes, filesCount } = request
     const metadata = { name, sizeBytes, pieceLengthBytes, filesCount, private: request.private, byToken }
     const { promise, resolve } = Promise.withResolvers<'unknown'>()
@@ -115,7 +115,7 @@ export class Publisher {
     const { seeders, leechers, completed, intervalSeconds, externalAddress } = announced
     const counts = { seeders: seeders!, leechers: leechers!, completed: completed! }
     return {
-      ...{ publication: publicationMessage(publication, this.o.store.timeMs), known, ...counts },
+      ...{ publication: publicationMessage(publication, this.options.store.timeMs), known, ...counts },
       ...{ intervalSeconds: intervalSeconds!, externalAddress: externalAddress! },
     }
   }
@@ -130,7 +130,7 @@ const clusterVersionError = (level: number): ConnectError =>
 
 function seederOf({ infoHash, peerId, port, key }: PublishRequest): RpcAnnounce {
   const none = { numwant: 0, left: 0n, downloaded: 0n, uploaded: 0n }
-  return { infoHash, peerId, said: { port, key, ...none, event: 'started' } }
+  return { infoHash, peerId, fields: { port, key, ...none, event: 'started' } }
 }
 
 const sameMetadata = (current: Publication, fields: PublishRequest): boolean =>

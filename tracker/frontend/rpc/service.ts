@@ -31,12 +31,12 @@ export const TRACKER_RPC_PREFIX = `/${Tracker.typeName}/`
 /** Path prefix of the control API's RPCs, which are forwarded to it. */
 export const CLUSTER_RPC_PREFIX = `/${Cluster.typeName}/`
 
-export class Service {
+export class RpcDispatcher {
   private readonly handlers = new Map<string, UniversalHandler>()
 
   constructor(routes: (router: ConnectRouter) => void) {
     const router = createConnectRouter({
-      interceptors: [validated()],
+      interceptors: [validationInterceptor()],
       readMaxBytes: MAX_CALL_BYTES,
       jsonOptions: { ignoreUnknownFields: false, alwaysEmitImplicit: true },
     })
@@ -45,7 +45,7 @@ export class Service {
     for (const handler of router.handlers) this.handlers.set(handler.requestPath, handler)
   }
 
-  async answer(request: CallRequest, context: ContextValues = createContextValues()): Promise<CallResponse> {
+  async handle(request: CallRequest, context: ContextValues = createContextValues()): Promise<CallResponse> {
     const { httpVersion, method, path, fields, body, signal } = request
     const handler = this.handlers.get(path)
     if (handler === undefined) return errorCallResponse(404, 'unimplemented', `unknown method ${path}`)
@@ -81,7 +81,7 @@ export class Service {
       }
     const chunks: Uint8Array[] = []
     if (rest.body !== undefined) for await (const chunk of rest.body) chunks.push(chunk)
-    const whole = Buffer.concat(chunks)
+    const responseBody = Buffer.concat(chunks)
     // Connect reports malformed protobuf as an internal error, so convert it to a client error. In gRPC,
     // INTERNAL is the standard status for it.
     if (status === 500 && type === 'application/proto' && !isMessage(handler.method.input, body))
@@ -90,7 +90,7 @@ export class Service {
         'invalid_argument',
         `the request body is not a valid ${handler.method.input.name}`,
       )
-    return { status, header: responseHeader, body: whole, trailer }
+    return { status, header: responseHeader, body: responseBody, trailer }
   }
 }
 
@@ -118,13 +118,13 @@ type Hashes = {
  * these are converted to the 20 bytes that the digits spell. Any other 30-byte value is rejected by schema
  * validation.
  */
-function unhex(message: Hashes): void {
-  if (message.infoHash !== undefined) message.infoHash = unhexed(message.infoHash)
-  if (message.peerId !== undefined) message.peerId = unhexed(message.peerId)
-  if (message.infoHashes !== undefined) message.infoHashes = message.infoHashes.map(unhexed)
+function decodeHexIds(message: Hashes): void {
+  if (message.infoHash !== undefined) message.infoHash = decodeHexId(message.infoHash)
+  if (message.peerId !== undefined) message.peerId = decodeHexId(message.peerId)
+  if (message.infoHashes !== undefined) message.infoHashes = message.infoHashes.map(decodeHexId)
 }
 
-function unhexed(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
+function decodeHexId(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
   if (bytes.length !== 30) return bytes
   const digits = Buffer.from(bytes).toString('base64')
   // Copy into a separate array, as a decoder would. A small Buffer is a view of a shared pool.
@@ -135,13 +135,13 @@ function unhexed(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
  * Returns an interceptor that validates requests against the schema's rules. The error lists each violation
  * with its field path.
  */
-function validated(): Interceptor {
+function validationInterceptor(): Interceptor {
   const validator = createValidator()
   return (next) => (request) => {
     const { input } = request.method
     const json = /json/i.test(request.header.get('content-type') ?? '')
     const validate = (message: Message): void => {
-      if (json) unhex(message as Hashes)
+      if (json) decodeHexIds(message as Hashes)
       const result = validator.validate(input, message)
       if (result.kind === 'valid') return
       if (result.kind === 'error') throw new ConnectError(String(result.error), Code.Internal)

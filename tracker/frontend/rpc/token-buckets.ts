@@ -11,27 +11,27 @@ const MAX_ADDRESSES = 4096
 
 export class AddressTokenBuckets {
   private readonly burst: number
-  private readonly everyMs: number
-  private readonly buckets = new Map<string, { readonly room: number; readonly atMs: number }>()
+  private readonly refillMs: number
+  private readonly buckets = new Map<string, { readonly tokens: number; readonly updatedMs: number }>()
 
   /** A bucket holds up to `burst` tokens and gains one every `everyMs` milliseconds. */
-  constructor(burst: number, everyMs: number) {
+  constructor(burst: number, refillMs: number) {
     this.burst = burst
-    this.everyMs = everyMs
+    this.refillMs = refillMs
   }
 
   /** Takes one token from the address's bucket. Returns false if it is empty. */
   take(client: ClientAddress, nowMs: number): boolean {
-    const { buckets: left, burst: most, everyMs } = this
+    const { buckets, burst, refillMs } = this
     const key = addressKeyOf(client)
-    const before = left.get(key) ?? { room: most, atMs: nowMs }
-    const room = Math.min(most, before.room + (nowMs - before.atMs) / everyMs)
-    left.delete(key)
-    left.set(key, { room: room < 1 ? room : room - 1, atMs: nowMs })
-    for (const first of left.keys()) {
-      if (left.size <= MAX_ADDRESSES) break
-      left.delete(first)
+    const before = buckets.get(key) ?? { tokens: burst, updatedMs: nowMs }
+    const tokens = Math.min(burst, before.tokens + (nowMs - before.updatedMs) / refillMs)
+    buckets.delete(key)
+    buckets.set(key, { tokens: tokens < 1 ? tokens : tokens - 1, updatedMs: nowMs })
+    for (const first of buckets.keys()) {
+      if (buckets.size <= MAX_ADDRESSES) break
+      buckets.delete(first)
     }
-    return room >= 1
+    return tokens >= 1
   }
 }

@@ -73,15 +73,15 @@ const TRANSPORTS: { readonly [name: string]: Transport } = {
 
 test('JSON: peers find each other with hex or base64 IDs, and a stopped peer is removed', async () => {
   assert.equal((await json('Announce', announceBody(1))).status, 200)
-  const { answer } = await json(
+  const { answer: response } = await json(
     'Announce',
     announceBody(2, { infoHash: base64(hash(1)), peerId: hex(hash(66)), leftBytes: 0 }),
   )
-  assert.deepEqual(answer.peers, [{ address: '127.0.0.1', port: 7001 }])
-  assert.equal(answer.seeders, 1)
-  assert.equal(answer.leechers, 1)
-  assert.equal(answer.externalAddress, '127.0.0.1')
-  assert.ok(answer.intervalSeconds > 0)
+  assert.deepEqual(response.peers, [{ address: '127.0.0.1', port: 7001 }])
+  assert.equal(response.seeders, 1)
+  assert.equal(response.leechers, 1)
+  assert.equal(response.externalAddress, '127.0.0.1')
+  assert.ok(response.intervalSeconds > 0)
   const done = await json('Announce', announceBody(1, { event: 'EVENT_COMPLETED', leftBytes: '0' }))
   assert.deepEqual([done.answer.seeders, done.answer.leechers, done.answer.completed], [2, 0, 1])
   const left = await json('Announce', announceBody(2, { peerId: hex(hash(66)), event: 'stopped' }))
@@ -95,8 +95,8 @@ test('JSON: peers find each other with hex or base64 IDs, and a stopped peer is 
 
 test('HTTP announces and RPC announces share one swarm', async () => {
   await byQuery({ port }, 1, { infoHash: hash(2) })
-  const { answer } = await json('Announce', announceBody(2, { infoHash: hex(hash(2)) }))
-  assert.deepEqual(answer.peers, [{ address: '127.0.0.1', port: 7001 }])
+  const { answer: response } = await json('Announce', announceBody(2, { infoHash: hex(hash(2)) }))
+  assert.deepEqual(response.peers, [{ address: '127.0.0.1', port: 7001 }])
   const reply = await byQuery({ port }, 1, { infoHash: hash(2) })
   assert.deepEqual(
     reply.peers.map((peer) => peer.port),
@@ -110,11 +110,11 @@ for (const [name, transport] of Object.entries(TRANSPORTS))
   test(`${name}: handles started, completed and scrape, and names the fields in a validation error`, async () => {
     const client = createClient(Tracker, transport)
     const infoHash = hash(100 + Object.keys(TRANSPORTS).indexOf(name))
-    const said = { infoHash, peerId: hash(7), port: 7007 }
-    await client.announce({ ...said, leftBytes: 3n, event: Event.EVENT_STARTED })
-    const done = await client.announce({ ...said, leftBytes: 0n, event: Event.EVENT_COMPLETED })
+    const request = { infoHash, peerId: hash(7), port: 7007 }
+    await client.announce({ ...request, leftBytes: 3n, event: Event.EVENT_STARTED })
+    const done = await client.announce({ ...request, leftBytes: 0n, event: Event.EVENT_COMPLETED })
     assert.deepEqual([done.seeders, done.leechers, done.completed], [1, 0, 1])
-    const { peers } = await client.announce({ ...said, peerId: hash(8), port: 7008 })
+    const { peers } = await client.announce({ ...request, peerId: hash(8), port: 7008 })
     assert.deepEqual(
       peers.map(({ address, port }) => `${address}:${port}`),
       ['127.0.0.1:7007'],
@@ -125,7 +125,7 @@ for (const [name, transport] of Object.entries(TRANSPORTS))
       [[1, 1]],
     )
     const error = await client
-      .announce({ ...said, peerId: hash(8).subarray(1), port: 70_000 })
+      .announce({ ...request, peerId: hash(8).subarray(1), port: 70_000 })
       .then(() => assert.fail(), ConnectError.from)
     assert.equal(error.code, Code.InvalidArgument)
     const fields = error
@@ -157,21 +157,21 @@ const INVALID_REQUESTS: readonly (readonly [string, string, unknown, RegExp])[] 
 for (const [name, method, body, pattern] of INVALID_REQUESTS)
   test(`rejects with invalid_argument and stores nothing: ${name}`, async () => {
     const before = front.counters().responses
-    const { status, answer } = await json(method, body)
+    const { status, answer: response } = await json(method, body)
     assert.equal(status, 400)
-    assert.equal(answer.code, 'invalid_argument')
-    assert.match(answer.message, pattern)
+    assert.equal(response.code, 'invalid_argument')
+    assert.match(response.message, pattern)
     assert.equal(front.counters().responses, before)
   })
 
 test('accepts 256 info_hashes in one scrape', async () => {
-  const { answer } = await json('Scrape', { infoHashes: Array(256).fill(hex(hash(1))) })
-  assert.equal(answer.swarms.length, 256)
+  const { answer: response } = await json('Scrape', { infoHashes: Array(256).fill(hex(hash(1))) })
+  assert.equal(response.swarms.length, 256)
 })
 
 test('rejects an oversized request with resource_exhausted over HTTP/1.1 and HTTP/2', async () => {
-  const { status, answer } = await json('Announce', announceBody(1, { peerId: 'A'.repeat(20_000) }))
-  assert.deepEqual([status, answer.code], [429, 'resource_exhausted'])
+  const { status, answer: response } = await json('Announce', announceBody(1, { peerId: 'A'.repeat(20_000) }))
+  assert.deepEqual([status, response.code], [429, 'resource_exhausted'])
   const client = createClient(Tracker, TRANSPORTS['gRPC over HTTP/2']!)
   const infoHashes = Array(2000).fill(hash(1)) as Uint8Array<ArrayBuffer>[]
   await assert.rejects(client.scrape({ infoHashes }), { code: Code.ResourceExhausted })
@@ -190,8 +190,8 @@ test('returns unavailable for a rejected proposal and deadline_exceeded for an u
 test('a client deadline ends the call, but the change may still be applied', async () => {
   replica.outcome = null
   const client = createClient(Tracker, TRANSPORTS['gRPC over HTTP/2']!)
-  const said = { infoHash: hash(5), peerId: hash(7), port: 7007 }
-  await assert.rejects(client.announce(said, { timeoutMs: 50 }), { code: Code.DeadlineExceeded })
+  const fields = { infoHash: hash(5), peerId: hash(7), port: 7007 }
+  await assert.rejects(client.announce(fields, { timeoutMs: 50 }), { code: Code.DeadlineExceeded })
   replica.outcome = 1
   replica.turn()
   await until(() => front.counters().pendingNow === 0)
@@ -201,10 +201,10 @@ test('a client deadline ends the call, but the change may still be applied', asy
 
 test('calls wait while there is no leader', async () => {
   replica.control.setLeaseUntil(0)
-  const answer = json('Scrape', { infoHashes: [hex(hash(1))] })
+  const response = json('Scrape', { infoHashes: [hex(hash(1))] })
   await until(() => front.counters().waitingNow === 1)
   replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
-  assert.equal((await answer).status, 200)
+  assert.equal((await response).status, 200)
 })
 
 test('uses X-Forwarded-For only from a trusted proxy', async () => {

@@ -26,10 +26,10 @@ import { type Credential, MessageCodec, type RpcAnnounce } from './message-codec
 import type { NamedPeers } from './peer-names.ts'
 import { mayRead, type RpcPermission, throwReadDenied } from './permissions.ts'
 import { type Publish, Publisher } from './publisher.ts'
-import { CLUSTER_RPC_PREFIX, Service, TRACKER_RPC_PREFIX } from './service.ts'
+import { CLUSTER_RPC_PREFIX, RpcDispatcher, TRACKER_RPC_PREFIX } from './service.ts'
 
 const CLIENT_ADDRESS = createContextKey<ClientAddress | null>(null)
-const PERMISSION = createContextKey<RpcPermission>('anybody')
+const PERMISSION = createContextKey<RpcPermission>('anonymous')
 const SIGNED = createContextKey<SignedCall | null>(null)
 const EVENTS = {
   [Event.EVENT_UNSPECIFIED]: 'none',
@@ -42,55 +42,55 @@ const LIST_PATHS: readonly string[] = [Tracker.method.listSwarms.name, Tracker.m
   (name) => TRACKER_RPC_PREFIX + name,
 )
 
-export type CallsOptions = {
+export type TrackerServiceOptions = {
   /** Proposes a publication record to the Raft log. */
   readonly publish: Publish
   /** Records the peer names from successful announces. If absent, names are not recorded. */
-  readonly named?: NamedPeers
+  readonly peerNames?: NamedPeers
   /** Serves the RPCs in `LIST_PATHS`, which are already authorized. Never rejects. */
   readonly list: (request: CallRequest) => Promise<CallResponse>
   /** Serves control API calls and authorizes them itself. Never rejects. */
-  readonly cluster: (request: CallRequest) => Promise<CallResponse>
+  readonly controlApi: (request: CallRequest) => Promise<CallResponse>
   /**
    * Returns the permission of a call, given its `authorization` header ('' if absent) and its source address.
    */
-  readonly rightOf: (authorization: string, address: string) => RpcPermission
+  readonly permissionOf: (authorization: string, address: string) => RpcPermission
 }
 
 /** Returns the value for the HTTP server's `rpc` option. */
 export const trackerRpc =
-  (options: CallsOptions) =>
+  (options: TrackerServiceOptions) =>
   (context: RpcContext): RpcHandler =>
-    new Calls({ ...options, ...context })
+    new TrackerService({ ...options, ...context })
 
-class Calls implements RpcHandler {
+class TrackerService implements RpcHandler {
   inFlight = 0
-  private readonly o: CallsOptions & RpcContext
-  private readonly service: Service
+  private readonly options: TrackerServiceOptions & RpcContext
+  private readonly service: RpcDispatcher
 
-  constructor(options: CallsOptions & RpcContext) {
-    this.o = options
+  constructor(options: TrackerServiceOptions & RpcContext) {
+    this.options = options
     const publisher = new Publisher(options)
-    const announce = async (said: RpcAnnounce, passkey: string, context: HandlerContext) =>
+    const announce = async (fields: RpcAnnounce, passkey: string, context: HandlerContext) =>
       (
-        await this.dispatch(ANNOUNCE, new MessageCodec(said, [], credentialOf(passkey, context)), context)
+        await this.dispatch(ANNOUNCE, new MessageCodec(fields, [], credentialOf(passkey, context)), context)
       ).announce()
-    this.service = new Service((router) => {
+    this.service = new RpcDispatcher((router) => {
       router.rpc(Tracker.method.announce, async (request, context) => {
-        const answer = await announce(announceOf(request), request.passkey, context)
+        const response = await announce(announceOf(request), request.passkey, context)
         if (request.peerName !== '')
-          options.named?.note(request.peerName, answer.externalAddress!, monotonicMs())
-        return answer
+          options.peerNames?.record(request.peerName, response.externalAddress!, monotonicMs())
+        return response
       })
       router.rpc(Tracker.method.scrape, async ({ infoHashes, passkey }, context) => {
         const credential = credentialOf(passkey, context)
-        const form = new MessageCodec(null, infoHashes as Uint8Array<ArrayBuffer>[], credential)
-        return (await this.dispatch(SCRAPE, form, context)).scrape()
+        const codec = new MessageCodec(null, infoHashes as Uint8Array<ArrayBuffer>[], credential)
+        return (await this.dispatch(SCRAPE, codec, context)).scrape()
       })
       router.rpc(Tracker.method.publish, (request, context) => {
         const { values } = context
-        return publisher.answer(request, values.get(CLIENT_ADDRESS), values.get(PERMISSION), (said) =>
-          announce(said, request.passkey, context),
+        return publisher.handle(request, values.get(CLIENT_ADDRESS), values.get(PERMISSION), (fields) =>
+          announce(fields, request.passkey, context),
         )
       })
       // Only unauthorized calls reach these handlers. Another thread serves the authorized ones.
@@ -104,18 +104,18 @@ class Calls implements RpcHandler {
 
   private dispatch(
     kind: number,
-    form: MessageCodec,
+    codec: MessageCodec,
     { signal, values }: HandlerContext,
   ): Promise<MessageCodec> {
-    const { tracker, worked } = this.o
+    const { tracker, scheduleFlush } = this.options
     return new Promise((resolve, reject) => {
-      form.begin(() => resolve(form))
+      codec.onDeferredResponse(() => resolve(codec))
       signal.addEventListener('abort', () => {
-        form.gone = true
+        codec.disconnected = true
         reject(ConnectError.from(signal.reason))
       })
-      if (tracker.request(kind, '', 0, 0, values.get(CLIENT_ADDRESS), form, monotonicMs())) resolve(form)
-      worked()
+      if (tracker.request(kind, '', 0, 0, values.get(CLIENT_ADDRESS), codec, monotonicMs())) resolve(codec)
+      scheduleFlush()
     })
   }
 
@@ -126,16 +126,18 @@ class Calls implements RpcHandler {
   async handle(request: CallRequest): Promise<CallResponse> {
     this.inFlight++
     try {
-      if (request.path.startsWith(CLUSTER_RPC_PREFIX)) return await this.o.cluster(request)
-      const right = this.rightOf(request)
-      if (LIST_PATHS.includes(request.path) && mayRead(right)) {
-        this.o.counts.lists++
-        const answer = await this.o.list(request)
-        return isStream(answer) ? { ...answer, body: this.whileMayRead(request, answer.body) } : answer
+      if (request.path.startsWith(CLUSTER_RPC_PREFIX)) return await this.options.controlApi(request)
+      const permission = this.permissionOf(request)
+      if (LIST_PATHS.includes(request.path) && mayRead(permission)) {
+        this.options.counts.lists++
+        const response = await this.options.list(request)
+        return isStream(response)
+          ? { ...response, body: this.whileMayRead(request, response.body) }
+          : response
       }
-      const context = createContextValues().set(CLIENT_ADDRESS, request.asker).set(PERMISSION, right)
+      const context = createContextValues().set(CLIENT_ADDRESS, request.client).set(PERMISSION, permission)
       context.set(SIGNED, signedCall(request))
-      return await this.service.answer(request, context)
+      return await this.service.handle(request, context)
     } finally {
       this.inFlight--
     }
@@ -147,17 +149,17 @@ class Calls implements RpcHandler {
     body: StreamCallResponse['body'],
   ): StreamCallResponse['body'] {
     for await (const chunk of body) {
-      if (!mayRead(this.rightOf(request))) return
+      if (!mayRead(this.permissionOf(request))) return
       yield chunk
     }
   }
 
-  private rightOf({ fields, asker }: CallRequest): RpcPermission {
+  private permissionOf({ fields, client }: CallRequest): RpcPermission {
     const credential = fields.find(([name]) => name === 'authorization')?.[1] ?? ''
-    if (credential === '') return 'anybody'
-    const right = this.o.rightOf(credential, asker === null ? '' : addressText(asker))
-    if (right === 'wrong' || right === 'wrong again') this.o.counts.wrongTokens++
-    return right
+    if (credential === '') return 'anonymous'
+    const permission = this.options.permissionOf(credential, client === null ? '' : addressText(client))
+    if (permission === 'invalid' || permission === 'rateLimited') this.options.counts.wrongTokens++
+    return permission
   }
 
   /**
@@ -173,7 +175,7 @@ class Calls implements RpcHandler {
         path: TRACKER_RPC_PREFIX + name,
         fields: [['content-type', 'application/json']],
         body: Buffer.from(body),
-        asker: null,
+        client: null,
         signal: new AbortController().signal,
       })
   }
@@ -194,7 +196,7 @@ function signedCall({ fields, path, body }: CallRequest): SignedCall | null {
 
 function announceOf(request: AnnounceRequest): RpcAnnounce {
   const { infoHash, peerId, port, key, numwant, leftBytes, downloadedBytes, uploadedBytes, event } = request
-  const said = {
+  const fields = {
     port,
     key,
     numwant: numwant ?? null,
@@ -203,5 +205,5 @@ function announceOf(request: AnnounceRequest): RpcAnnounce {
     uploaded: uploadedBytes,
     event: EVENTS[event as keyof typeof EVENTS],
   }
-  return { infoHash, peerId, said }
+  return { infoHash, peerId, fields }
 }

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
 import { addEntry, revokeEntry } from '../../swarm/credentials/credential-entry.ts'
+import { credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
 import { accessEntry, BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
 import { webRecord } from '../../swarm/queries/web-announce.ts'
 import { DENY } from '../../swarm/table/access.ts'
@@ -15,7 +15,7 @@ import { encodePasskey } from '../auth/passkey.ts'
 import { PresentedCredential } from '../auth/presented-credential.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER } from '../http/local-replica.case.ts'
 import { webCounts } from './connection/counters.ts'
-import { type WebPeer, PeerRegistry, type Client } from './connection/peer-registry.ts'
+import { type Client, PeerRegistry, type WebPeer } from './connection/peer-registry.ts'
 import { WebTracker } from './tracker.ts'
 
 const HASH = 'h'.repeat(20)
@@ -48,7 +48,7 @@ class Fixture {
   private batches = 0
 
   constructor(t: TestContext, options: LocalReplicaOptions = {}, maxWaiting = 2) {
-    this.replica = new LocalReplica({ level: 3, ...options })
+    this.replica = new LocalReplica({ clusterVersion: 3, ...options })
     t.after(() => this.replica.stop())
     const { store, control, producer } = this.replica
     const { counts, registry } = this
@@ -84,7 +84,7 @@ class Fixture {
   advance(seconds: number): void {
     for (let i = 0; i < seconds; i++) {
       this.nowMs += 1000
-      this.replica.pass(1000)
+      this.replica.advanceTime(1000)
       this.tracker.sweep(this.nowMs)
       this.tracker.refreshPeers(this.nowMs)
       this.settle()
@@ -219,15 +219,20 @@ test('relays offers to a peer on another replica only if that replica is reachab
   ])
   w.tracker.handleRelayed(back)
   assert.deepEqual(ann.takeReceived(), [{ offer_id: 'é' }])
-  w.tracker.handleRelayed(Buffer.concat([Buffer.from(HASH + 'unknown'.padEnd(20, '-') + far), Buffer.from('{}')]))
+  w.tracker.handleRelayed(
+    Buffer.concat([Buffer.from(HASH + 'unknown'.padEnd(20, '-') + far), Buffer.from('{}')]),
+  )
   w.tracker.handleRelayed(new Uint8Array(3))
   assert.equal(w.counts.undelivered, 2)
 })
 
 test('rejects announces at cluster version 2 and names the required version', (t) => {
-  const w = new Fixture(t, { level: 2 })
+  const w = new Fixture(t, { clusterVersion: 2 })
   const [reply] = w.announce(new FakeClient(), 'ann')
-  assert.match(String(reply!['failure reason']), /requires cluster version 3, but the cluster is at version 2/)
+  assert.match(
+    String(reply!['failure reason']),
+    /requires cluster version 3, but the cluster is at version 2/,
+  )
   assert.deepEqual([reply!.info_hash, w.replica.store.peerCount], [HASH, 0])
 })
 
@@ -285,7 +290,7 @@ test('stores peers again that expired while this replica was partitioned', (t) =
   const w = new Fixture(t)
   const ann = new FakeClient()
   w.announce(ann, 'ann')
-  w.replica.pass(120_000)
+  w.replica.advanceTime(120_000)
   assert.deepEqual(w.swarmCounts, [0, 0])
   w.advance(2)
   assert.deepEqual([w.swarmCounts, w.counts.restored], [[0, 1], 1])
@@ -303,7 +308,7 @@ test('removes thousands of closed peers gradually, and all peers with one change
   assert.deepEqual(w.swarmCounts, [1, 999])
   w.tracker.stop(w.nowMs)
   w.settle()
-  w.replica.pass(4000)
+  w.replica.advanceTime(4000)
   assert.deepEqual([w.replica.store.webPeerCount, w.replica.store.peerCount], [0, 0])
 })
 
@@ -331,7 +336,7 @@ test('at the limit on waiting offers, drops the offers of pending announces and 
 })
 
 test('accounts traffic to a passkey, frees its slot when the socket closes, and removes the peer on revocation', (t) => {
-  const w = new Fixture(t, { level: MAX_CLUSTER_VERSION, settings: { passkeys: 'required' } })
+  const w = new Fixture(t, { clusterVersion: MAX_CLUSTER_VERSION, settings: { passkeys: 'required' } })
   const { store } = w.replica
   const spare = new Uint8Array(64).fill(3)
   w.replica.propose(addEntry({ kind: 'passkey', name: 'ada', maxPeers: 1, madeSeconds: 1, mark: 1, spare }))
@@ -343,10 +348,13 @@ test('accounts traffic to a passkey, frees its slot when the socket closes, and 
     created.credential.parsePasskeyText(text, 0, text.length)
     return created
   }
-  const outcomesOf = (message: Message[]): unknown => message.map((item) => item['failure reason'] ?? item.action)
+  const outcomesOf = (message: Message[]): unknown =>
+    message.map((item) => item['failure reason'] ?? item.action)
   const [ann, bob] = [client(), client()]
   assert.deepEqual(outcomesOf(w.announce(ann, 'ann', { event: 'started' })), ['announce'])
-  assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'started' })), ['too many peers with this passkey'])
+  assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'started' })), [
+    'too many peers with this passkey',
+  ])
   w.advance(60)
   w.announce(ann, 'ann', { downloaded: 1000, uploaded: 70 })
   assert.deepEqual([ada().downloadedBytes, ada().uploadedBytes, ada().peers], [1000, 70, 1])

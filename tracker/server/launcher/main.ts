@@ -11,10 +11,10 @@ import { CertificateError } from '@skep/cli/tls/certificates.ts'
 import { InvalidListError } from '../../admin/access/lists.ts'
 import { DataDirError } from '../../admin/keys/data-dir.ts'
 import { NetworkKeyError, networkKeyPath } from '../../admin/keys/network-key.ts'
-import { readOverrides, LiveConfig } from '../../config/overrides.ts'
+import { LiveConfig, readOverrides } from '../../config/overrides.ts'
 import { addConfigFlags, configOf } from '../../config/table.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import { HttpOpenError } from '../../frontend/http/common/listen-error.ts'
+import { ListenError } from '../../frontend/http/common/listen-error.ts'
 import { UdpOpenError } from '../../frontend/udp/start.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
 import { UdpEngineUnavailable } from '../components.ts'
@@ -23,7 +23,7 @@ import { type RunningReplica, run } from '../startup/replica.ts'
 import type { StandbyReplica } from '../startup/standby.ts'
 import { setUpXdp } from '../startup/xdp-engine.ts'
 import { addAgentFlags, agentArgs, announceUrls, type LocalAgent, startAgent } from './agent.ts'
-import { startingMessage, version, singleReplicaBanner } from './banner.ts'
+import { singleReplicaBanner, startingMessage, version } from './banner.ts'
 import { addReplicasFlag, type ReplicaReady, replicasOf, runCluster } from './cluster.ts'
 
 /** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
@@ -208,7 +208,7 @@ function reportFatalError(error: unknown, config: TrackerConfig, log: Logger): n
   }
   if (
     error instanceof UdpOpenError ||
-    error instanceof HttpOpenError ||
+    error instanceof ListenError ||
     error instanceof UdpEngineUnavailable
   ) {
     log.fatal(error.message)

@@ -33,7 +33,7 @@ export class ApiAuthenticator {
    * absent.
    */
   rightOf(authorization: string, address: string): RpcPermission {
-    if (authorization === '') return 'anybody'
+    if (authorization === '') return 'anonymous'
     const bearerToken = parseBearerToken(authorization) ?? ''
     // Always check both kinds of token, regardless of which one matches.
     const [token, isListingToken] = [
@@ -42,7 +42,7 @@ export class ApiAuthenticator {
     ]
     if (token !== null) return hasRole(token.caller.role, 'operator') ? 'write' : 'read'
     if (isListingToken) return 'read'
-    return this.invalidTokens.recordFailure(address).retryAfterSeconds === 0 ? 'wrong' : 'wrong again'
+    return this.invalidTokens.recordFailure(address).retryAfterSeconds === 0 ? 'invalid' : 'rateLimited'
   }
 
   /** Returns human-readable warnings about invalid tokens. */

@@ -18,7 +18,10 @@ type CallOptions = {
 
 /** Starts two replicas with a control API each, and a relay on r0. */
 async function relayed(t: TestContext) {
-  const [r0, r1] = [await startFixture(t, { status: { name: 'r0' } }), await startFixture(t, { status: { name: 'r1' } })]
+  const [r0, r1] = [
+    await startFixture(t, { status: { name: 'r0' } }),
+    await startFixture(t, { status: { name: 'r1' } }),
+  ]
   const tokens = new Map<string, string>()
   for (const [name, role] of [
     ['anna', TokenRole.READER],
@@ -27,7 +30,7 @@ async function relayed(t: TestContext) {
     tokens.set(name, (await r0.root.addToken({ name, role })).text)
   const relay = new ControlRelay({
     tokens: r0.tokens,
-    rightOf: () => 'wrong',
+    rightOf: () => 'invalid',
     localEndpoint: `127.0.0.1:${r0.port}`,
     members: async () => [
       { name: 'r0', self: true, controlAddress: '' },
@@ -48,7 +51,7 @@ async function relayed(t: TestContext) {
     const request: CallRequest = {
       ...{ httpVersion: '1.1', method: 'POST', path: `/skep.cluster.v1.Cluster/${call}`, secure },
       fields: Object.entries({ ...all, authorization: `Bearer ${tokens.get(token) ?? token}` }),
-      ...{ body: Buffer.from('{}'), asker: parseAddress(from), signal: new AbortController().signal },
+      ...{ body: Buffer.from('{}'), client: parseAddress(from), signal: new AbortController().signal },
     }
     const { status, body } = await relay.call(request)
     const text = Buffer.concat(await Array.fromAsync(body instanceof Uint8Array ? [body] : body)).toString()
@@ -72,7 +75,9 @@ test("enforces the token's role and audits the original client address", async (
   assert.equal((await send({ token: 'anna', call: 'Stop' })).body.code, 'permission_denied')
   assert.equal((await send({ token: 'otto', call: 'Stop', from: '192.0.2.7', secure: true })).status, 200)
   assert.deepEqual(
-    r0.audits.filter(({ what: label }) => label === 'Stop').map(({ who: description, from }) => [description, from]),
+    r0.audits
+      .filter(({ what: label }) => label === 'Stop')
+      .map(({ who: description, from }) => [description, from]),
     [
       ['anna', '127.0.0.1 via 127.0.0.1'],
       ['otto', '192.0.2.7 via 127.0.0.1'],

@@ -80,7 +80,7 @@ export class ControlRelay {
 
   /** Returns an error response if the call is not allowed, or null if it may be forwarded. */
   private checkAccess(request: CallRequest): CallResponse | null {
-    const address = request.asker === null ? '' : addressText(request.asker)
+    const address = request.client === null ? '' : addressText(request.client)
     // A request from a local proxy may have originated anywhere.
     const proxied = headerOf(request, 'x-forwarded-for') !== '' || headerOf(request, 'forwarded') !== ''
     if (request.secure !== true && (proxied || !LOOPBACK.test(address)))
@@ -92,7 +92,7 @@ export class ControlRelay {
     const authorization = headerOf(request, 'authorization')
     const token = this.options.tokens.authenticate(parseBearerToken(authorization) ?? '')
     if (token === null) {
-      if (this.options.rightOf(authorization, address) === 'wrong again')
+      if (this.options.rightOf(authorization, address) === 'rateLimited')
         return errorCallResponse(429, 'resource_exhausted', 'too many invalid tokens from your address')
       return errorCallResponse(
         401,
@@ -125,7 +125,7 @@ export class ControlRelay {
     const { hostname, port } = new URL(`http://${endpoint}`)
     const host = hostname.replace(/^\[(.*)\]$/, '$1')
     const headers = Object.fromEntries(request.fields.filter(([name]) => FORWARDED_HEADERS.test(name)))
-    if (request.asker !== null) headers[RELAYED_HEADER] = addressText(request.asker)
+    if (request.client !== null) headers[RELAYED_HEADER] = addressText(request.client)
     const { path, body, signal } = request
     const useTls = this.secure !== null && !LOOPBACK.test(host) && host !== 'localhost'
     const agent = useTls ? this.secure! : this.plain

@@ -3,7 +3,7 @@
 
 import type { Source } from '@skep/cli/options/layers.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
-import { HttpOpenError } from '../../frontend/http/common/listen-error.ts'
+import { ListenError } from '../../frontend/http/common/listen-error.ts'
 import { type Health, type Probes, startHealth } from '../../frontend/http/health/health.ts'
 
 export type OpenHealth = Health & { readonly warnings: readonly string[] }
@@ -33,7 +33,7 @@ export async function openHealth(
   try {
     return { ...(await startHealth({ hosts, port }, probes)), warnings: [] }
   } catch (error) {
-    if (explicit || !(error instanceof HttpOpenError)) throw error
+    if (explicit || !(error instanceof ListenError)) throw error
     return withoutHealthPort(error.message)
   }
 }

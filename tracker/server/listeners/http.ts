@@ -66,11 +66,11 @@ export async function openHttp(
   controlAccess: ControlAccess,
   replica: ReplicaHandle,
 ): Promise<HttpPort> {
-  const { relay, rightOf, warnings } = createControlRelay(
-    options,
-    controlAccess,
-    async () => (await replica.status()).members,
-  )
+  const {
+    relay,
+    rightOf: permissionOf,
+    warnings,
+  } = createControlRelay(options, controlAccess, async () => (await replica.status()).members)
   const listing = startListing(replica.store, (error) =>
     log.error({ err: error }, 'the swarm listing thread failed; the next listing request restarts it'),
   )
@@ -80,9 +80,9 @@ export async function openHttp(
     rpc: trackerRpc({
       publish: replica.publish,
       list: (request) => listing.call(request),
-      cluster: (request) => relay.call(request),
-      rightOf,
-      named: options.named,
+      controlApi: (request) => relay.call(request),
+      permissionOf,
+      peerNames: options.named,
     }),
     app: webUiFile,
     webSockets: web.take,
@@ -102,4 +102,5 @@ export async function openHttp(
 }
 
 /** Returns the local address at which a server bound to `host` can be reached. */
-const localAddressOf = (host: string): string => (host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host)
+const localAddressOf = (host: string): string =>
+  host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host

@@ -4,7 +4,7 @@
 
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { HttpOpenError } from '../../frontend/http/common/listen-error.ts'
+import { ListenError } from '../../frontend/http/common/listen-error.ts'
 
 /** Delay before the server opens. A faster startup never opens it. */
 const OPEN_DELAY_MS = 300
@@ -91,7 +91,7 @@ async function open({ hosts, port, pendingReason }: StartupServerOptions, server
     } catch (error) {
       const code = (error as NodeJS.ErrnoException).code ?? 'unknown'
       if (hosts.length > 1 && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(code)) continue
-      throw new HttpOpenError(code, host, at)
+      throw new ListenError(code, host, at)
     }
   }
 }

@@ -20,5 +20,5 @@ export function webUiFile(path: string, encodings: string): Page | null {
   const response = files.answer(file, requestHeaders)
   if (response === null) return null
   const { 'content-type': type = '', ...fields } = response.headers
-  return { status: 200, type, body: response.body, fields, bare: true }
+  return { status: 200, type, body: response.body, fields, omitDefaultFields: true }
 }

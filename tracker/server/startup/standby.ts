@@ -3,8 +3,9 @@
 // replaced by an empty placeholder.
 
 import type { LifecycleRequest } from '../../admin/control/cluster.ts'
-import { type HttpFrontEnd, startHttp } from '../../frontend/http/server.ts'
 import { errorCallResponse } from '../../frontend/http/common/messages.ts'
+import { type HttpFrontEnd, startHttp } from '../../frontend/http/server.ts'
+import { trackerRpc } from '../../frontend/rpc/tracker-service.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { producerBuffers } from '../../threads/producer.ts'
 import { Control, controlBuffer, STOPPING } from '../../threads/state.ts'
@@ -12,7 +13,6 @@ import { httpLimitsOf } from '../components.ts'
 import { createControlRelay, type Member } from '../listeners/http.ts'
 import { webUiFile } from '../listeners/web-ui.ts'
 import type { BaseServices, RunOptions } from './base-services.ts'
-import { trackerRpc } from '../../frontend/rpc/tracker-service.ts'
 
 /** Size of the placeholder table, which is never accessed. */
 const TABLE_BYTES = 1024 * 1024
@@ -84,7 +84,11 @@ async function openStandbyHttp(
   const { config } = setup
   const control = controlBuffer()
   new Control(control).setState(STOPPING)
-  const { relay, rightOf } = createControlRelay({ ...config, tls }, controlListener, async () => members)
+  const { relay, rightOf: permissionOf } = createControlRelay(
+    { ...config, tls },
+    controlListener,
+    async () => members,
+  )
   const http = await startHttp({
     ...{ ...config, ...httpLimitsOf(config), hosts, port, udpPort: 0 },
     version,
@@ -95,8 +99,8 @@ async function openStandbyHttp(
     rpc: trackerRpc({
       publish: async () => 'refused',
       list: async () => errorCallResponse(503, 'unavailable', controlListener.pendingReason()),
-      cluster: (request) => relay.call(request),
-      rightOf,
+      controlApi: (request) => relay.call(request),
+      permissionOf,
     }),
     app: webUiFile,
     stats: () => ({}),

@@ -12,19 +12,25 @@ import type { Counts, Intervals } from './responses.ts'
  * `unavailable`: the request had no effect and can be retried soon. `unknown`: the request may or may not
  * have taken effect.
  */
-export type FailureKind = 'invalid' | 'unauthenticated' | 'forbidden' | 'nobody' | 'unavailable' | 'unknown'
+export type FailureKind =
+  | 'invalid'
+  | 'unauthenticated'
+  | 'forbidden'
+  | 'noClientAddress'
+  | 'unavailable'
+  | 'unknown'
 
 export interface RequestCodec {
   /** Writes the parsed request into `query`. */
   readAnnounce(query: AnnounceQuery): void
   readScrape(query: ScrapeQuery): void
   /** Writes the request's credential, if any, into `credential`. Called only when passkeys are enabled. */
-  show(credential: PresentedCredential): void
+  readCredential(credential: PresentedCredential): void
   /**
    * Delivers a successful announce. `peers` holds `count4` 6-byte entries followed by `count6` 18-byte
    * entries, and is valid only during the call.
    */
-  announced(
+  onAnnounced(
     counts: Counts,
     intervals: Intervals,
     client: ClientAddress,
@@ -33,6 +39,6 @@ export interface RequestCodec {
     count6: number,
   ): void
   /** Delivers scrape results, in the order of the request. */
-  scraped(counts: readonly Counts[]): void
-  failed(why: FailureKind, reason: string): void
+  onScraped(counts: readonly Counts[]): void
+  onFailed(cause: FailureKind, reason: string): void
 }

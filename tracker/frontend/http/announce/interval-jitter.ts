@@ -15,7 +15,7 @@ export class IntervalJitter {
    * Returns a jittered interval. `seconds` is the active interval, `maxSeconds` caps it for this response,
    * and `minInterval` is the configured `min interval`. The returned object is reused by the next call.
    */
-  draw(seconds: number, maxSeconds: number, minInterval: number): Intervals {
+  next(seconds: number, maxSeconds: number, minInterval: number): Intervals {
     let x = this.random
     x ^= x << 13
     x ^= x >>> 17

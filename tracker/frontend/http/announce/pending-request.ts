@@ -6,21 +6,21 @@ import type { ClientAddress } from '../common/address.ts'
 import type { RequestCodec } from './codec.ts'
 
 /**
- * The recipient of a deferred response: a connection or an RPC. `answer` is called once, unless the client
- * has disconnected (`gone`).
+ * The recipient of a deferred response: a connection or an RPC. `respond` is called once, unless the client
+ * has disconnected (`disconnected`).
  */
-export interface Waiter {
-  readonly gone: boolean
+export interface Responder {
+  readonly disconnected: boolean
   /** The request's codec. Null means a BEP 3 query with a bencoded response. */
-  readonly form: RequestCodec | null
-  answer(status: number, body: string): void
+  readonly codec: RequestCodec | null
+  respond(status: number, body: string): void
 }
 
 export type PendingHttpChange = PendingCommit & {
-  readonly waiter: Waiter
-  readonly asker: ClientAddress
-  readonly want: number
+  readonly responder: Responder
+  readonly client: ClientAddress
+  readonly numwant: number
   readonly compact: boolean
   readonly peerIds: boolean
-  tries: number
+  attempts: number
 }

@@ -16,9 +16,9 @@ export const MAX_TARGET_BYTES = 8192
 export const MAX_SCRAPE_HASHES = Math.floor(MAX_TARGET_BYTES / 31)
 
 /** A query parse error. The client gets `message` as `failure reason`. */
-export type QueryError = { readonly name: string; readonly sentence: string }
+export type QueryError = { readonly name: string; readonly message: string }
 
-const queryError = (name: string, sentence: string): QueryError => Object.freeze({ name, sentence })
+const queryError = (name: string, message: string): QueryError => Object.freeze({ name, message })
 export const NO_INFO_HASH = queryError('no_info_hash', 'info_hash is missing')
 export const BAD_INFO_HASH = queryError('bad_info_hash', 'info_hash must be 20 bytes, percent-encoded')
 export const BAD_PEER_ID = queryError('bad_peer_id', 'peer_id must be 20 bytes, percent-encoded')
@@ -66,7 +66,7 @@ export class AnnounceQuery {
   /** downloaded, left and uploaded, as two network-order words each, as in BEP 15. */
   readonly amounts = new Int32Array(6)
   /** The request's passkey or signature. */
-  readonly shown = new PresentedCredential()
+  readonly credential = new PresentedCredential()
 
   private readonly hashBytes = new Uint8Array(this.hash.buffer)
   private readonly peerIdBytes = new Uint8Array(this.peerId.buffer)
@@ -97,7 +97,7 @@ export class AnnounceQuery {
     },
   ): void {
     const { port, key, numwant, left, downloaded, uploaded, event } = fields
-    this.shown.clear()
+    this.credential.clear()
     this.hashBytes.set(infoHash)
     this.peerIdBytes.set(peerId)
     this.port = port
@@ -133,16 +133,16 @@ export class AnnounceQuery {
     this.completed = false
     this.started = false
     this.stopped = false
-    this.shown.clear()
-    if (isSigned(text, end)) this.shown.parseSignedQuery('/announce', text, from, end)
+    this.credential.clear()
+    if (isSigned(text, end)) this.credential.parseSignedQuery('/announce', text, from, end)
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
       let error: QueryError | null
       if (!sawPercent || text.startsWith('info_hash=', at) || text.startsWith('peer_id=', at))
         error = this.parseParameter(text, at, next)
       else {
-        const plain = decodeParameter(text.slice(at, next))
-        error = this.parseParameter(plain, 0, plain.length)
+        const decoded = decodeParameter(text.slice(at, next))
+        error = this.parseParameter(decoded, 0, decoded.length)
       }
       if (error !== null) return error
       at = next + 1
@@ -203,7 +203,7 @@ export class AnnounceQuery {
         if (text.startsWith('key=', at)) this.key = parseKey(text, at + 4, next)
         break
       case 0x74: // t
-        if (text.startsWith('t=', at)) this.shown.parsePasskeyText(text, at + 2, next)
+        if (text.startsWith('t=', at)) this.credential.parsePasskeyText(text, at + 2, next)
         break
     }
     return null
@@ -217,11 +217,11 @@ export class ScrapeQuery {
   /** Number of info_hashes in `hashes`, at five words each. */
   count = 0
   /** The request's passkey or signature. */
-  readonly shown = new PresentedCredential()
+  readonly credential = new PresentedCredential()
 
   /** Sets the fields from already decoded info_hashes, of which there may be at most MAX_SCRAPE_HASHES. */
   fill(infoHashes: readonly Uint8Array[]): void {
-    this.shown.clear()
+    this.credential.clear()
     this.count = infoHashes.length
     for (const [i, hash] of infoHashes.entries()) this.bytes.set(hash, i * 20)
   }
@@ -232,25 +232,25 @@ export class ScrapeQuery {
    */
   parse(text: string, from: number, end: number): QueryError | null {
     this.count = 0
-    this.shown.clear()
-    if (isSigned(text, end)) this.shown.parseSignedQuery('/scrape', text, from, end)
+    this.credential.clear()
+    if (isSigned(text, end)) this.credential.parseSignedQuery('/scrape', text, from, end)
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
-      if (text.startsWith('t=', at)) this.shown.parsePasskeyText(text, at + 2, next)
-      let plain = text
+      if (text.startsWith('t=', at)) this.credential.parsePasskeyText(text, at + 2, next)
+      let decoded = text
       let value = at + 10
       let last = next
       if (!text.startsWith('info_hash=', at)) {
         value = -1
         if (sawPercent) {
-          plain = decodeParameter(text.slice(at, next))
-          if (plain.startsWith('info_hash=')) value = 10
-          last = plain.length
+          decoded = decodeParameter(text.slice(at, next))
+          if (decoded.startsWith('info_hash=')) value = 10
+          last = decoded.length
         }
       }
       if (value >= 0) {
         if (this.count === MAX_SCRAPE_HASHES) return BAD_INFO_HASH
-        if (decodeBytes(plain, value, last, this.bytes, this.count * 20) !== 20) return BAD_INFO_HASH
+        if (decodeBytes(decoded, value, last, this.bytes, this.count * 20) !== 20) return BAD_INFO_HASH
         this.count++
       }
       at = next + 1

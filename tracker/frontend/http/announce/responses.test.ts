@@ -14,7 +14,13 @@ import {
   type ScrapeCounts,
 } from '@skep/wire/tracker/http-tracker.ts'
 import fc from 'fast-check'
-import { compactReply, dictionaryReply, failureReply, httpResponse, scrapeReply } from './responses.ts'
+import {
+  compactResponse,
+  dictionaryResponse,
+  failureResponse,
+  httpResponse,
+  scrapeResponse,
+} from './responses.ts'
 
 const port = fc.integer({ min: 1, max: 65535 })
 const peer4 = fc.record({ address: fc.ipV4(), port })
@@ -49,12 +55,12 @@ test('compact and dictionary announce responses match the codec', () => {
           six.map(([peer]) => peer),
           6,
         )
-        const compact = compactReply(c, '4:\x01\x02\x03\x04', intervals, latin1(bytes4), latin1(bytes6))
+        const compact = compactResponse(c, '4:\x01\x02\x03\x04', intervals, latin1(bytes4), latin1(bytes6))
         const plainPeers = [...four, ...six].map(([peer]) => peer)
         assert.equal(compact, latin1(encodeAnnounceReply(reply(plainPeers))))
         const all = Buffer.concat([bytes4, bytes6])
         const ids = [...four, ...six].map(([, bytes]) => (bytes === null ? null : latin1(bytes)))
-        const dictionary = dictionaryReply(
+        const dictionary = dictionaryResponse(
           c,
           '4:\x01\x02\x03\x04',
           intervals,
@@ -75,7 +81,7 @@ test('compact and dictionary announce responses match the codec', () => {
 
 test('failure responses match the codec', () => {
   assert.equal(
-    failureReply('info_hash not allowed', 1800, 60),
+    failureResponse('info_hash not allowed', 1800, 60),
     latin1(
       encodeFailureReply({
         kind: 'failure',
@@ -86,7 +92,7 @@ test('failure responses match the codec', () => {
     ),
   )
   assert.equal(
-    failureReply('no', 60, 0),
+    failureResponse('no', 60, 0),
     latin1(encodeFailureReply({ kind: 'failure', reason: 'no', intervalSeconds: 60 })),
   )
 })
@@ -104,7 +110,7 @@ test('scrape responses are sorted by info_hash and match the codec', () => {
           ]),
         )
         const expected = encodeScrapeReply({ kind: 'scrape', files, minRequestIntervalSeconds: 60 })
-        assert.equal(scrapeReply(entries, 60), latin1(expected))
+        assert.equal(scrapeResponse(entries, 60), latin1(expected))
       },
     ),
   )

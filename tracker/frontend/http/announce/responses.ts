@@ -31,7 +31,7 @@ const head = (counts: Counts, externalIp: string, { interval, min }: Intervals):
  * Returns a compact announce response (BEP 23). `peers4` has 6 bytes per peer and `peers6` (BEP 7) has 18. An
  * empty `peers6` is omitted.
  */
-export const compactReply = (
+export const compactResponse = (
   counts: Counts,
   externalIp: string,
   intervals: Intervals,
@@ -46,7 +46,7 @@ export const compactReply = (
  * followed by `count6` 18-byte peers. `peerIds` holds their 20-byte IDs in the same order. It is null if the
  * tracker stores no IDs or the client wants none.
  */
-export function dictionaryReply(
+export function dictionaryResponse(
   counts: Counts,
   externalIp: string,
   intervals: Intervals,
@@ -70,7 +70,7 @@ export function dictionaryReply(
 }
 
 /** Returns a failure response (BEP 3). `retryMinutes` sets `retry in` (BEP 31), and 0 omits that key. */
-export function failureReply(reason: string, intervalSeconds: number, retryMinutes: number): string {
+export function failureResponse(reason: string, intervalSeconds: number, retryMinutes: number): string {
   const retry = retryMinutes === 0 ? '' : `8:retry ini${retryMinutes}e`
   return `d14:failure reason${reason.length}:${reason}8:intervali${intervalSeconds}e${retry}e`
 }
@@ -79,7 +79,7 @@ export function failureReply(reason: string, intervalSeconds: number, retryMinut
  * Returns a scrape response (BEP 48). The keys of `entries` are 20-byte info_hashes. A `minRequestInterval`
  * of 0 is omitted.
  */
-export function scrapeReply(entries: Map<string, Counts>, minRequestInterval: number): string {
+export function scrapeResponse(entries: Map<string, Counts>, minRequestInterval: number): string {
   let files = ''
   for (const hash of [...entries.keys()].sort()) {
     const counts = entries.get(hash)!

@@ -15,7 +15,7 @@ function countsAt(announcer: Announcer, hashes: Int32Array, at: number): Counts 
   return { seeders, leechers, completed }
 }
 
-const nameAt = (bytes: Uint8Array, at: number): string =>
+const infoHashAt = (bytes: Uint8Array, at: number): string =>
   String.fromCharCode(...bytes.subarray(at * 4, at * 4 + 20))
 
 /** Returns the counts of the requested torrents, in request order. */
@@ -26,7 +26,7 @@ export const countsOf = (announcer: Announcer, { count, hashes }: ScrapeQuery): 
 export function filesOf(announcer: Announcer, scrape: ScrapeQuery): Map<string, Counts> {
   const files = new Map<string, Counts>()
   for (const [i, counts] of countsOf(announcer, scrape).entries())
-    files.set(nameAt(scrape.bytes, i * 5), counts)
+    files.set(infoHashAt(scrape.bytes, i * 5), counts)
   return files
 }
 
@@ -38,6 +38,6 @@ export function allFiles(announcer: Announcer, store: Store): Map<string, Counts
   const files = new Map<string, Counts>()
   const top = store.control[C_TORRENT_TOP]! * RECORD
   for (let k = 0; k < top; k += RECORD)
-    if (torrents[k + T_STATE] === 1) files.set(nameAt(bytes, k), countsAt(announcer, torrents, k))
+    if (torrents[k + T_STATE] === 1) files.set(infoHashAt(bytes, k), countsAt(announcer, torrents, k))
   return files
 }

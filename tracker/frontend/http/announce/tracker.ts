@@ -25,17 +25,9 @@ import type { HttpCounts } from '../common/counters.ts'
 import { writeRecord } from './change-record.ts'
 import type { FailureKind, RequestCodec } from './codec.ts'
 import { IntervalJitter } from './interval-jitter.ts'
-import type { PendingHttpChange, Waiter } from './pending-request.ts'
+import type { PendingHttpChange, Responder } from './pending-request.ts'
 import { AnnounceQuery, NO_FULL_SCRAPE, type QueryError, ScrapeQuery } from './query.ts'
-import {
-  type Counts,
-  compactReply,
-  dictionaryReply,
-  failureReply,
-  OK,
-  scrapeReply,
-  UNAVAILABLE,
-} from './responses.ts'
+import { type Counts, OK, UNAVAILABLE, compactResponse, dictionaryResponse, failureResponse, scrapeResponse } from './responses.ts'
 import { allFiles, countsOf, filesOf } from './scrape.ts'
 
 /** Minimum `interval` in a permanent failure response, in seconds. */
@@ -65,7 +57,7 @@ const IPV4_AND_IPV6 = 3
  * Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing.
  * There is one attempt per event loop iteration.
  */
-const MAX_RESPONSE_TRIES = 16
+const MAX_RESPONSE_ATTEMPTS = 16
 
 export type HttpTrackerOptions = {
   readonly store: Store
@@ -86,11 +78,11 @@ export type HttpTrackerOptions = {
   readonly seed: number
 }
 
-type Waiting = {
+type WaitingRequest = {
   readonly kind: number
   readonly query: string
-  readonly asker: ClientAddress | null
-  readonly waiter: Waiter
+  readonly client: ClientAddress | null
+  readonly responder: Responder
   readonly sinceMs: number
 }
 
@@ -101,9 +93,9 @@ export class HttpTracker {
 
   private readonly options: HttpTrackerOptions
   private readonly announcer: Announcer
-  private readonly gate: Authenticator
+  private readonly authenticator: Authenticator
   private readonly refreshes: WordRing
-  private readonly budget: RateLimiter | null
+  private readonly rateLimiter: RateLimiter | null
   private readonly talkers: TopTalkers | null
   readonly pending: PendingChanges<PendingHttpChange>
   private readonly query = new AnnounceQuery()
@@ -117,9 +109,9 @@ export class HttpTracker {
   private readonly idBytes = Buffer.from(this.id.buffer)
   private settings: Settings
   /** Codec of the current request, or null for a BEP 3 query. */
-  private form: RequestCodec | null = null
+  private codec: RequestCodec | null = null
   private stopping = false
-  private waiting: Waiting[] = []
+  private waiting: WaitingRequest[] = []
   private retries: number[] = []
   private readonly jitter: IntervalJitter
   private readonly denied: DeniedNetworks
@@ -127,13 +119,13 @@ export class HttpTracker {
   constructor(options: HttpTrackerOptions) {
     this.options = options
     this.announcer = new Announcer(options.store, options.seed)
-    this.gate = new Authenticator(options.store)
+    this.authenticator = new Authenticator(options.store)
     this.refreshes = new WordRing(options.producer.refreshes)
     this.pending = new PendingChanges<PendingHttpChange>(options.producer)
     this.jitter = new IntervalJitter(options.seed)
     this.denied = options.denied
     this.talkers = options.talkers === undefined ? null : new TopTalkers(options.talkers)
-    this.budget = createRateLimiter(options.floodThreshold ?? 0, options.seed)
+    this.rateLimiter = createRateLimiter(options.floodThreshold ?? 0, options.seed)
     this.settings = options.store.settings
   }
 
@@ -152,25 +144,25 @@ export class HttpTracker {
     text: string,
     from: number,
     end: number,
-    asker: ClientAddress | null,
-    waiter: Waiter,
+    client: ClientAddress | null,
+    responder: Responder,
     nowMs: number,
   ): boolean {
     const { control, counts } = this.options
-    this.form = waiter.form
+    this.codec = responder.codec
     if (kind === ANNOUNCE) counts.announces++
     else counts.scrapes++
     if (this.stopping || control.state === STOPPING) return this.unavailable('tracker is stopping')
     if (control.canServeReads(nowMs))
       return kind === ANNOUNCE
-        ? this.announce(text, from, end, asker, waiter, nowMs)
+        ? this.announce(text, from, end, client, responder, nowMs)
         : this.respondToScrape(text, from, end)
     if (this.waiting.length >= this.options.maxWaiting) {
       counts.waitingFull++
       return this.unavailable('tracker has no leader now')
     }
     counts.waited++
-    this.waiting.push({ kind, query: text.slice(from, end), asker, waiter, sinceMs: nowMs })
+    this.waiting.push({ kind, query: text.slice(from, end), client, responder, sinceMs: nowMs })
     return false
   }
 
@@ -179,16 +171,17 @@ export class HttpTracker {
     from: number,
     end: number,
     peer: ClientAddress | null,
-    waiter: Waiter,
+    responder: Responder,
     nowMs: number,
   ): boolean {
     const { query, record, announcer, options } = this
-    const refusal = this.form === null ? query.parse(text, from, end) : this.form.readAnnounce(query)
-    if (refusal) return this.refused(refusal)
-    if (this.gate.mode !== PASSKEYS_OFF && this.rejectsCredential(query.shown, query.hash, 1)) return true
+    const queryError = this.codec === null ? query.parse(text, from, end) : this.codec.readAnnounce(query)
+    if (queryError) return this.failInvalidQuery(queryError)
+    if (this.authenticator.mode !== PASSKEYS_OFF && this.rejectsCredential(query.credential, query.hash, 1))
+      return true
     if (peer === null) {
       options.counts.refusedForwarded++
-      return this.failure(NO_FORWARDED_ADDRESS, 60, 'nobody')
+      return this.failure(NO_FORWARDED_ADDRESS, 60, 'noClientAddress')
     }
     const denied = this.denied.denies(peer.v6, peer.words)
     this.talkers?.announce(peer.v6, peer.words, query.hash, this.actionOf(peer, denied))
@@ -206,12 +199,12 @@ export class HttpTracker {
       options.counts.refusedAddress++
       return this.failure(addressRejectionMessage(kind, peer.v6, [...peer.words]), 60, 'forbidden')
     }
-    const passkeyNumber = this.gate.mode === PASSKEYS_OFF ? 0 : this.gate.credentialNumber
+    const passkeyNumber = this.authenticator.mode === PASSKEYS_OFF ? 0 : this.authenticator.credentialNumber
     writeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
     const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
-    const want = Math.min(requested, settings.numwantMax, MAX_PEERS)
+    const numwant = Math.min(requested, settings.numwantMax, MAX_PEERS)
     const handles = query.compact ? null : this.handles
-    const decision = announcer.announce(record, 0, want, IPV4_AND_IPV6, this.peers16, 0, handles)
+    const decision = announcer.announce(record, 0, numwant, IPV4_AND_IPV6, this.peers16, 0, handles)
     if (decision === DENIED) {
       options.counts.refusedAccess++
       return this.failure('info_hash not allowed', 60, 'forbidden')
@@ -219,8 +212,8 @@ export class HttpTracker {
     if (decision === CHANGE || decision === BUSY) {
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
       if (query.port === 0) options.counts.portless++
-      else if (this.mayChange(peer, nowMs)) return this.awaitCommit(peer, waiter, want, nowMs)
-      if (!announcer.buildResponse(record, 0, want, IPV4_AND_IPV6, this.peers16, 0, handles))
+      else if (this.mayChange(peer, nowMs)) return this.awaitCommit(peer, responder, numwant, nowMs)
+      if (!announcer.buildResponse(record, 0, numwant, IPV4_AND_IPV6, this.peers16, 0, handles))
         return this.unavailable('tracker is busy')
     }
     if (decision === REFRESH) this.queueRefresh(announcer.refreshWord)
@@ -238,45 +231,45 @@ export class HttpTracker {
   private actionOf({ v6, words }: ClientAddress, denied: boolean): number {
     return denied
       ? DENIED_NETWORK
-      : this.budget?.isLimited(words[0]!, words[1]!, v6) === true
+      : this.rateLimiter?.isLimited(words[0]!, words[1]!, v6) === true
         ? RATE_LIMITED
         : SERVED
   }
 
   private mayChange({ v6, words }: ClientAddress, nowMs: number): boolean {
-    this.budget?.update(nowMs, this.pending.size)
-    if (this.budget?.admit(words[0]!, words[1]!, v6, this.query.hash[1]!, 1) !== false) return true
+    this.rateLimiter?.update(nowMs, this.pending.size)
+    if (this.rateLimiter?.admit(words[0]!, words[1]!, v6, this.query.hash[1]!, 1) !== false) return true
     this.options.counts.notStored++
     return false
   }
 
   /** Authenticates the request. Returns true if it is rejected, in which case the failure response is set. */
   private rejectsCredential(credential: PresentedCredential, hashes: Int32Array, count: number): boolean {
-    this.form?.show(credential)
-    return this.rejectIfUnauthorized(this.gate.authenticate(credential, hashes, 0, count))
+    this.codec?.readCredential(credential)
+    return this.rejectIfUnauthorized(this.authenticator.authenticate(credential, hashes, 0, count))
   }
 
-  private rejectIfUnauthorized(why: number): boolean {
-    if (why === ADMITTED) return false
+  private rejectIfUnauthorized(cause: number): boolean {
+    if (cause === ADMITTED) return false
     this.options.counts.refusedPasskey++
-    return this.failure(AUTH_FAILURE_MESSAGES[why]!, 60, 'unauthenticated')
+    return this.failure(AUTH_FAILURE_MESSAGES[cause]!, 60, 'unauthenticated')
   }
 
-  private awaitCommit(asker: ClientAddress, waiter: Waiter, want: number, nowMs: number): boolean {
+  private awaitCommit(client: ClientAddress, responder: Responder, numwant: number, nowMs: number): boolean {
     const { options, query } = this
     if (options.control.diskFull) {
       options.counts.refusedFullDisk++
       return this.unavailable('tracker cannot store this now, try again')
     }
     const change: PendingHttpChange = {
-      waiter,
-      asker,
-      want,
+      responder,
+      client,
+      numwant,
       compact: query.compact,
       peerIds: !query.noPeerId,
       sinceMs: nowMs,
       timedOut: false,
-      tries: 0,
+      attempts: 0,
     }
     if (!this.pending.add(this.record, change)) {
       options.counts.pendingFull++
@@ -296,30 +289,30 @@ export class HttpTracker {
   }
 
   private respondToAnnounce(
-    asker: ClientAddress,
+    client: ClientAddress,
     compact: boolean,
     peerIds: boolean,
     maxIntervalSeconds = Infinity,
   ): void {
     const { announcer, peers, options } = this
     const { count4, count6 } = announcer
-    const intervals = this.jitter.draw(
+    const intervals = this.jitter.next(
       options.control.intervalSeconds,
       maxIntervalSeconds,
       options.minIntervalSeconds,
     )
     options.counts.responses++
     this.status = OK
-    if (this.form !== null) {
-      this.form.announced(announcer, intervals, asker, peers, count4, count6)
+    if (this.codec !== null) {
+      this.codec.onAnnounced(announcer, intervals, client, peers, count4, count6)
       return
     }
     if (compact) {
       const end4 = count4 * 6
       const peers6 = count6 === 0 ? '' : peers.toString('latin1', end4, end4 + count6 * 18)
-      this.body = compactReply(
+      this.body = compactResponse(
         announcer,
-        asker.externalIp,
+        client.externalIp,
         intervals,
         peers.toString('latin1', 0, end4),
         peers6,
@@ -327,7 +320,7 @@ export class HttpTracker {
       return
     }
     const ids = peerIds && options.store.buffers.limits.details ? this.peerIds(count4 + count6) : null
-    this.body = dictionaryReply(announcer, asker.externalIp, intervals, peers, 0, count4, count6, ids)
+    this.body = dictionaryResponse(announcer, client.externalIp, intervals, peers, 0, count4, count6, ids)
   }
 
   /**
@@ -345,14 +338,17 @@ export class HttpTracker {
 
   private respondToScrape(text: string, from: number, end: number): boolean {
     const { scrape, options } = this
-    const refusal = this.form === null ? scrape.parse(text, from, end) : this.form.readScrape(scrape)
-    const all = refusal === NO_FULL_SCRAPE && options.fullScrape
-    if (refusal && !all) return this.refused(refusal)
-    if (this.gate.mode !== PASSKEYS_OFF && this.rejectsCredential(scrape.shown, scrape.hashes, scrape.count))
+    const queryError = this.codec === null ? scrape.parse(text, from, end) : this.codec.readScrape(scrape)
+    const all = queryError === NO_FULL_SCRAPE && options.fullScrape
+    if (queryError && !all) return this.failInvalidQuery(queryError)
+    if (
+      this.authenticator.mode !== PASSKEYS_OFF &&
+      this.rejectsCredential(scrape.credential, scrape.hashes, scrape.count)
+    )
       return true
-    if (this.form !== null) {
+    if (this.codec !== null) {
       options.counts.responses++
-      this.form.scraped(countsOf(this.announcer, scrape))
+      this.codec.onScraped(countsOf(this.announcer, scrape))
       return true
     }
     if (!all) return this.respondWithCounts(filesOf(this.announcer, scrape))
@@ -365,7 +361,7 @@ export class HttpTracker {
   private respondWithCounts(files: Map<string, Counts>): boolean {
     this.options.counts.responses++
     this.status = OK
-    this.body = scrapeReply(files, this.options.minIntervalSeconds)
+    this.body = scrapeResponse(files, this.options.minIntervalSeconds)
     return true
   }
 
@@ -386,12 +382,12 @@ export class HttpTracker {
     const { pending, options } = this
     const change = pending.get(sequence)
     if (change === null) return
-    if (change.timedOut || change.waiter.gone) {
+    if (change.timedOut || change.responder.disconnected) {
       if (!change.timedOut) options.counts.gone++
       pending.release(sequence)
       return
     }
-    this.form = change.waiter.form
+    this.codec = change.responder.codec
     if (outcome === APPLIED) {
       if (!this.respondAfterCommit(sequence, change)) return
     } else if (outcome === REFUSED) {
@@ -402,7 +398,7 @@ export class HttpTracker {
       this.unavailable('tracker could not store this in time', 'unknown')
     }
     pending.release(sequence)
-    change.waiter.answer(this.status, this.body)
+    change.responder.respond(this.status, this.body)
   }
 
   /**
@@ -417,15 +413,15 @@ export class HttpTracker {
       this.options.counts.refusedAccess++
       this.failure('info_hash not allowed', 60, 'forbidden')
     } else if (
-      this.announcer.buildResponse(changes.words, at, change.want, IPV4_AND_IPV6, this.peers16, 0, handles)
+      this.announcer.buildResponse(changes.words, at, change.numwant, IPV4_AND_IPV6, this.peers16, 0, handles)
     ) {
-      const why =
-        this.gate.mode === PASSKEYS_OFF
+      const cause =
+        this.authenticator.mode === PASSKEYS_OFF
           ? ADMITTED
-          : this.gate.checkAfterCommit(changes.words, at, this.announcer.isKnown)
-      if (!this.rejectIfUnauthorized(why))
-        this.respondToAnnounce(change.asker, change.compact, change.peerIds)
-    } else if (++change.tries < MAX_RESPONSE_TRIES) {
+          : this.authenticator.checkAfterCommit(changes.words, at, this.announcer.isKnown)
+      if (!this.rejectIfUnauthorized(cause))
+        this.respondToAnnounce(change.client, change.compact, change.peerIds)
+    } else if (++change.attempts < MAX_RESPONSE_ATTEMPTS) {
       this.retries.push(sequence)
       return false
     } else this.unavailable('tracker is busy')
@@ -444,83 +440,85 @@ export class HttpTracker {
   sweep(nowMs: number): void {
     const { control, counts, requestTimeoutMs } = this.options
     this.settings = this.options.store.settings
-    this.gate.refresh()
+    this.authenticator.refresh()
     this.talkers?.update(nowMs)
-    if (this.budget !== null) this.budget.maxChangesPerAddress = maxPeersPerAddress(this.options.store)
+    if (this.rateLimiter !== null)
+      this.rateLimiter.maxChangesPerAddress = maxPeersPerAddress(this.options.store)
     if (
       this.waiting.length > 0 &&
       (this.stopping || control.state === STOPPING || control.canServeReads(nowMs))
     ) {
       const waiting = this.waiting
       this.waiting = []
-      for (const { kind, query, asker, waiter } of waiting) {
-        if (waiter.gone) counts.gone++
+      for (const { kind, query, client, responder } of waiting) {
+        if (responder.disconnected) counts.gone++
         else {
           if (kind === ANNOUNCE) counts.announces--
           else counts.scrapes--
-          if (this.request(kind, query, 0, query.length, asker, waiter, nowMs))
-            waiter.answer(this.status, this.body)
+          if (this.request(kind, query, 0, query.length, client, responder, nowMs))
+            responder.respond(this.status, this.body)
         }
       }
     }
-    let late = 0
-    while (late < this.waiting.length && nowMs - this.waiting[late]!.sinceMs > requestTimeoutMs) late++
-    for (const { waiter } of this.waiting.splice(0, late)) {
+    let expired = 0
+    while (expired < this.waiting.length && nowMs - this.waiting[expired]!.sinceMs > requestTimeoutMs)
+      expired++
+    for (const { responder } of this.waiting.splice(0, expired)) {
       counts.waitingTimedOut++
-      if (waiter.gone) continue
-      this.form = waiter.form
+      if (responder.disconnected) continue
+      this.codec = responder.codec
       this.unavailable('tracker has no leader now')
-      waiter.answer(this.status, this.body)
+      responder.respond(this.status, this.body)
     }
-    this.pending.timedOut(nowMs, requestTimeoutMs, ({ waiter }) => {
+    this.pending.timedOut(nowMs, requestTimeoutMs, ({ responder }) => {
       counts.pendingTimedOut++
-      if (waiter.gone) return
-      this.form = waiter.form
+      if (responder.disconnected) return
+      this.codec = responder.codec
       this.unavailable('tracker could not store this in time', 'unknown')
-      waiter.answer(this.status, this.body)
+      responder.respond(this.status, this.body)
     })
   }
 
   /** Sets the failure response for a tracker request that was sent to the wrong path. */
-  misplaced(): void {
-    this.form = null
+  failWrongPath(): void {
+    this.codec = null
     this.options.counts.refusedQuery++
     this.failure('there is no tracker at this path: the announce URL ends in /announce', 0, 'invalid')
   }
 
   /** Sets the failure response for a WebSocket whose client address the trusted proxy did not report. */
-  nobody(): void {
-    this.form = null
+  failNoClientAddress(): void {
+    this.codec = null
     this.options.counts.refusedForwarded++
-    this.failure(NO_FORWARDED_ADDRESS, 60, 'nobody')
+    this.failure(NO_FORWARDED_ADDRESS, 60, 'noClientAddress')
   }
 
   /** Sets the failure response for an address that is over its connection limit. */
-  crowded(): void {
-    this.form = null
+  failOverIpLimit(): void {
+    this.codec = null
     this.unavailable('too many connections from your address')
   }
 
-  private refused({ sentence }: QueryError): boolean {
+  private failInvalidQuery({ message }: QueryError): boolean {
     this.options.counts.refusedQuery++
-    return this.failure(sentence, 0, 'invalid')
+    return this.failure(message, 0, 'invalid')
   }
 
   /** Sets a permanent failure response. Its long interval keeps well-behaved clients from retrying soon. */
-  private failure(reason: string, retryMinutes: number, why: FailureKind): boolean {
-    this.form?.failed(why, reason)
+  private failure(reason: string, retryMinutes: number, cause: FailureKind): boolean {
+    this.codec?.onFailed(cause, reason)
     const permanentSeconds = Math.max(this.options.control.intervalSeconds, PERMANENT_FAILURE_SECONDS)
-    const seconds = why === 'unauthenticated' ? AUTH_FAILURE_SECONDS : permanentSeconds
+    const seconds = cause === 'unauthenticated' ? AUTH_FAILURE_SECONDS : permanentSeconds
     this.status = OK
-    this.body = failureReply(reason, seconds, retryMinutes)
+    this.body = failureResponse(reason, seconds, retryMinutes)
     return true
   }
 
   /** For now: clients come back soonest after a status that is no success (docs/reference/http.md). */
-  private unavailable(reason: string, why: FailureKind = 'unavailable'): boolean {
-    this.form?.failed(why, reason)
+  private unavailable(reason: string, cause: FailureKind = 'unavailable'): boolean {
+    this.codec?.onFailed(cause, reason)
     this.status = UNAVAILABLE
-    this.body = failureReply(reason, UNAVAILABLE_SECONDS, 1)
+    this.body = failureResponse(reason, UNAVAILABLE_SECONDS, 1)
     return true
   }
 }

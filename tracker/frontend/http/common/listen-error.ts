@@ -2,7 +2,7 @@
 // changes the port.
 
 /** `code` is the errno name, such as EADDRINUSE. */
-export class HttpOpenError extends Error {
+export class ListenError extends Error {
   override name = 'HttpOpenError'
   readonly code: string
 

@@ -49,7 +49,7 @@ export type CallRequest = {
   readonly fields: HeaderFields
   readonly body: Bytes
   /** The client's address. Null if a trusted proxy did not report it. */
-  readonly asker: ClientAddress | null
+  readonly client: ClientAddress | null
   /** True if the request used TLS, directly or according to a trusted proxy. */
   readonly secure?: boolean
   /** Aborted when the client disconnects. */

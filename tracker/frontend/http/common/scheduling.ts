@@ -21,44 +21,44 @@ export const MESSAGE_UNITS = 4
  * Returns the cost of a request and its response from their sizes, so that a large scrape costs more than one
  * announce.
  */
-export const unitsOf = (requestBytes: number, responseBytes: number): number =>
+export const workUnitsOf = (requestBytes: number, responseBytes: number): number =>
   1 + (requestBytes >>> 9) + (responseBytes >>> 10)
 
 /** Connection count and work budget of one client address (a /64 for IPv6). */
 export class AddressQuota {
   /** Number of open connections. */
-  open = 0
+  openConnections = 0
   /** Maximum number of open connections. */
-  readonly most: number
+  readonly maxConnections: number
   private readonly units: number
   private used = 0
   private turn = -1
 
-  constructor(most: number, units: number) {
-    this.most = most
+  constructor(maxConnections: number, units: number) {
+    this.maxConnections = maxConnections
     this.units = units
   }
 
   /** Returns the units left in iteration number `turn`. */
-  left(turn: number): number {
-    if (this.turn !== turn) {
-      this.turn = turn
+  unitsLeft(iteration: number): number {
+    if (this.turn !== iteration) {
+      this.turn = iteration
       this.used = 0
     }
     return this.units - this.used
   }
 
-  use(units: number): void {
+  charge(units: number): void {
     this.used += units
   }
 }
 
 /** The remote side of a connection, as used for limits and responses. */
 export type ConnectionSource = {
-  readonly asker: ClientAddress
+  readonly client: ClientAddress
   /** True for a trusted proxy, whose X-Forwarded-For header is used. */
   readonly trusted: boolean
-  readonly place: AddressQuota
+  readonly quota: AddressQuota
   /** True if the connection uses TLS. */
   readonly secure: boolean
 }
@@ -77,47 +77,47 @@ export class IterationBudget {
   }
 
   /** True if the iteration's total budget is not used up. */
-  get room(): boolean {
+  get hasRoom(): boolean {
     return this.used < ITERATION_UNITS
   }
 
   /** True if neither the total budget nor the address's budget is used up. */
-  roomFor(quota: AddressQuota): boolean {
-    return this.used < ITERATION_UNITS && quota.left(this.turn) > 0
+  hasRoomFor(quota: AddressQuota): boolean {
+    return this.used < ITERATION_UNITS && quota.unitsLeft(this.turn) > 0
   }
 
-  use(quota: AddressQuota, units: number): void {
+  charge(quota: AddressQuota, units: number): void {
     this.used += units
-    quota.use(units)
+    quota.charge(units)
   }
 }
 
 export class AddressQuotas {
   private readonly quotas = new Map<string, AddressQuota>()
-  private readonly most: number
+  private readonly maxConnections: number
   /** The quota shared by trusted proxies. It is unlimited, because a proxy represents many clients. */
   private readonly proxies = new AddressQuota(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
 
   /** The argument is the connection limit of one address. */
-  constructor(most: number) {
-    this.most = most
+  constructor(maxConnections: number) {
+    this.maxConnections = maxConnections
   }
 
   /**
    * Returns the quota of an address. It is retained only while `enter` has been called more often than
    * `leave`.
    */
-  of(client: ClientAddress, trusted: boolean): AddressQuota {
+  get(client: ClientAddress, trusted: boolean): AddressQuota {
     if (trusted) return this.proxies
-    return this.quotas.get(addressKeyOf(client)) ?? new AddressQuota(this.most, ADDRESS_UNITS)
+    return this.quotas.get(addressKeyOf(client)) ?? new AddressQuota(this.maxConnections, ADDRESS_UNITS)
   }
 
-  enter(quota: AddressQuota, client: ClientAddress): void {
-    if (quota.open++ === 0 && quota !== this.proxies) this.quotas.set(addressKeyOf(client), quota)
+  acquire(quota: AddressQuota, client: ClientAddress): void {
+    if (quota.openConnections++ === 0 && quota !== this.proxies) this.quotas.set(addressKeyOf(client), quota)
   }
 
-  leave(quota: AddressQuota, client: ClientAddress): void {
-    if (--quota.open === 0 && quota !== this.proxies) this.quotas.delete(addressKeyOf(client))
+  release(quota: AddressQuota, client: ClientAddress): void {
+    if (--quota.openConnections === 0 && quota !== this.proxies) this.quotas.delete(addressKeyOf(client))
   }
 }
 

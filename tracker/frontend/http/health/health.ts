@@ -1,7 +1,7 @@
 // Main-thread side of the health port. Starts the health thread and replies to its status requests.
 
 import { Worker } from 'node:worker_threads'
-import { HttpOpenError } from '../common/listen-error.ts'
+import { ListenError } from '../common/listen-error.ts'
 
 /** The result of a probe. `note` describes a problem that does not fail the probe. */
 export type Probe = { readonly ok: boolean; readonly reason: string; readonly note?: string }
@@ -16,8 +16,8 @@ export type HealthOptions = {
 
 export type HealthMessage =
   | { readonly kind: 'open'; readonly port: number }
-  | { readonly kind: 'fault'; readonly code: string; readonly host: string; readonly port: number }
-  | { readonly kind: 'ask' }
+  | { readonly kind: 'error'; readonly code: string; readonly host: string; readonly port: number }
+  | { readonly kind: 'statusRequest' }
 
 export type Health = {
   readonly port: number
@@ -50,9 +50,9 @@ export async function startHealth(options: HealthOptions, probes: () => Probes):
   }
   const opened = new Promise<number>((resolve, reject) => {
     worker.on('message', (message: HealthMessage) => {
-      if (message.kind === 'ask') worker.postMessage(probes())
+      if (message.kind === 'statusRequest') worker.postMessage(probes())
       else if (message.kind === 'open') resolve(message.port)
-      else reject(new HttpOpenError(message.code, message.host, message.port, 'health-port'))
+      else reject(new ListenError(message.code, message.host, message.port, 'health-port'))
     })
     void ended.then(reject)
   })

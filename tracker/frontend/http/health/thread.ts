@@ -22,7 +22,7 @@ const POLL_INTERVAL_MS = 1000
  */
 const NOT_READY_MS = 10_000
 /** Liveness fails if the main thread has not replied for this long, in milliseconds. */
-const DEAD_MS = 30_000
+const NOT_LIVE_MS = 30_000
 /** Timeout for idle connections and for receiving a request, in milliseconds. */
 const CONNECTION_MS = 2000
 const MAX_CONNECTIONS = 256
@@ -36,7 +36,7 @@ let waiting: (() => void)[] = []
 function requestStatus(): void {
   if (requestedMs !== 0) return
   requestedMs = monotonicMs()
-  post({ kind: 'ask' })
+  post({ kind: 'statusRequest' })
 }
 
 function post(message: HealthMessage): void {
@@ -46,14 +46,14 @@ function post(message: HealthMessage): void {
 parentPort!.on('message', (probes: Probes) => {
   lastStatus = probes
   requestedMs = 0
-  for (const go of waiting.splice(0)) go()
+  for (const callback of waiting.splice(0)) callback()
 })
 
 /** Requests the status and resolves when the main thread replies or the wait times out. */
 const refreshStatus = (): Promise<void> =>
   new Promise((resolve) => {
     const timer = setTimeout(() => {
-      waiting = waiting.filter((go) => go !== done)
+      waiting = waiting.filter((callback) => callback !== done)
       resolve()
     }, STATUS_WAIT_MS)
     const done = (): void => {
@@ -64,11 +64,11 @@ const refreshStatus = (): Promise<void> =>
     requestStatus()
   })
 
-function verdict(path: string): Probe {
-  const silentMs = requestedMs === 0 ? 0 : monotonicMs() - requestedMs
-  if (silentMs < (path === '/livez' ? DEAD_MS : NOT_READY_MS))
+function probeResult(path: string): Probe {
+  const unresponsiveMs = requestedMs === 0 ? 0 : monotonicMs() - requestedMs
+  if (unresponsiveMs < (path === '/livez' ? NOT_LIVE_MS : NOT_READY_MS))
     return path === '/livez' ? lastStatus.live : lastStatus.ready
-  return { ok: false, reason: `the main thread has not responded for ${Math.round(silentMs / 1000)} s` }
+  return { ok: false, reason: `the main thread has not responded for ${Math.round(unresponsiveMs / 1000)} s` }
 }
 
 async function handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
@@ -80,7 +80,7 @@ async function handleRequest(request: IncomingMessage, response: ServerResponse)
     reason,
     note = '',
   }: Probe = known
-    ? verdict(path)
+    ? probeResult(path)
     : { ok: false, reason: 'Not found. The health port serves only /livez and /readyz' }
   response.writeHead(ok ? 200 : known ? 503 : 404, {
     'Content-Type': 'text/plain; charset=utf-8',
@@ -122,7 +122,7 @@ async function listen(): Promise<void> {
       const code = (error as NodeJS.ErrnoException).code ?? 'unknown'
       const familyMissing = host === '::' && hosts.length > 1
       if (familyMissing && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(code)) continue
-      post({ kind: 'fault', code, host, port: bound })
+      post({ kind: 'error', code, host, port: bound })
       return
     }
     servers.push(server)

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { announce, get, setUp } from '../client.case.ts'
 
 const BROWSER = 'text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8'
-const figures = {
+const stats = {
   passkeys: 'off',
   name: '<r0>',
   role: 'leader',
@@ -20,7 +20,7 @@ const figures = {
   udp: { pendingNow: 1, bad_magic: 2 },
 }
 let ready = { ok: true, reason: 'serving' }
-const { port } = await setUp(null, { stats: () => figures, ready: () => ready })
+const { port } = await setUp(null, { stats: () => stats, ready: () => ready })
 const page = async (path: string, accept = BROWSER) => {
   const { status, headers, body } = await get(port, path, {
     headers: { Accept: accept, Host: 't.example:8168' },
@@ -41,10 +41,10 @@ test('the start page shows readiness, statistics and announce URLs', async () =>
   ready = { ok: false, reason: 'no lease <yet>' }
   assert.match((await page('/')).text, /Not ready.*no lease &#60;yet&#62;/)
   ready = { ok: true, reason: 'serving' }
-  figures.passkeys = 'required'
+  stats.passkeys = 'required'
   const { text: closed } = await page('/')
   assert(closed.includes('Contact its administrator') && !closed.includes('t.example:6969'))
-  figures.passkeys = 'off'
+  stats.passkeys = 'off'
 })
 
 test('/stats returns HTML to browsers and JSON to other clients', async () => {
@@ -62,7 +62,7 @@ test('/stats returns HTML to browsers and JSON to other clients', async () => {
     const program = await page('/stats', accept)
     assert.equal(program.type, 'application/json', accept)
     assert.deepEqual(JSON.parse(program.text), {
-      ...figures,
+      ...stats,
       announce: [
         'udp://t.example:6969/announce',
         'http://t.example:8168/announce',
@@ -88,7 +88,7 @@ test('pages load no external resources and have a strict Content-Security-Policy
 })
 
 test('the HTML of the pages contains no info_hash', async (t) => {
-  const setup = await setUp(t, { stats: () => figures })
+  const setup = await setUp(t, { stats: () => stats })
   await announce(setup, 1)
   for (const path of ['/', '/stats'])
     assert.doesNotMatch((await get(setup.port, path)).body.toString(), /(01){20}/)

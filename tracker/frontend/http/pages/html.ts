@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import type { Probe } from '../health/health.ts'
 
 /** The JSON value of /stats: named values, some of them in groups. */
-export type Figures = { readonly [name: string]: unknown }
+export type Stats = { readonly [name: string]: unknown }
 
 const STYLE = `
 :root { color-scheme: light dark; --soft: color-mix(in srgb, currentcolor 9%, transparent);
@@ -58,13 +58,13 @@ export const PAGE_POLICY = [
   "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
 ].join('; ')
 
-const escaped = (value: string): string => value.replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(0)};`)
+const escapeHtml = (value: string): string => value.replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(0)};`)
 
 const page = (title: string, body: string): string => `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width, initial-scale=1">
-<title>${escaped(title)}</title>
+<title>${escapeHtml(title)}</title>
 <style>${STYLE}</style>
 <main>
 ${body}
@@ -75,7 +75,7 @@ ${body}
 /** Renders the readiness banner. */
 const state = ({ ok, reason, note = '' }: Probe): string =>
   `<p class="state${ok ? '' : ' bad'}"><b>${ok ? 'Ready' : 'Not ready'}</b>` +
-  `<span>${escaped(ok ? note : reason)}</span></p>`
+  `<span>${escapeHtml(ok ? note : reason)}</span></p>`
 
 /**
  * Returns the announce URLs for a request's Host header, which is replaced by localhost if it is not a valid
@@ -134,26 +134,26 @@ stored only until you close this tab.</small></p>
 
 const publicUrlsHtml = (urls: readonly string[]): string =>
   `<p>Add each URL to your torrent as a separate tier. The last one is for WebTorrent clients.</p>
-${urls.map((url) => `<p class="url"><code>${escaped(url)}</code></p>`).join('\n')}`
+${urls.map((url) => `<p class="url"><code>${escapeHtml(url)}</code></p>`).join('\n')}`
 
 /** Shown when passkeys are required, because the public URLs would not work. */
 const PRIVATE_TRACKER_NOTICE = `<p>This tracker is private: each user has personal announce URLs. Contact its administrator to get yours.</p>`
 
 /** Renders the start page. Statistics that are missing from `figures` are left out. */
-export function startPage(urls: readonly string[], version: string, ready: Probe, figures: Figures): string {
-  const shown = [
+export function startPage(urls: readonly string[], version: string, ready: Probe, stats: Stats): string {
+  const formatValue = [
     ...['name', 'id', 'role', 'leader', 'members', 'torrents', 'peers', 'seeders', 'leechers'],
     'responsesPerSecond',
   ]
-  const rows = [...shown, 'intervalSeconds', 'uptimeSeconds'].filter((key) => key in figures)
+  const rows = [...formatValue, 'intervalSeconds', 'uptimeSeconds'].filter((key) => key in stats)
   return page(
     'Skep: a BitTorrent tracker',
     `<h1>Skep</h1>
 <p>This is a BitTorrent tracker. It helps peers find each other and hosts no files.</p>
 ${state(ready)}
 <h2>Announce URLs</h2>
-${figures.passkeys === 'required' ? PRIVATE_TRACKER_NOTICE : publicUrlsHtml(urls)}
-${rows.length === 0 ? '' : `<h2>Current activity</h2>\n${list(rows.map((key) => [key, figures[key]]))}`}
+${stats.passkeys === 'required' ? PRIVATE_TRACKER_NOTICE : publicUrlsHtml(urls)}
+${rows.length === 0 ? '' : `<h2>Current activity</h2>\n${list(rows.map((key) => [key, stats[key]]))}`}
 ${SWARMS}
 ${footer(version)}
 <script>${SCRIPT}</script>`,
@@ -170,21 +170,22 @@ const TITLES: { readonly [group: string]: string } = {
 }
 
 /** Renders all values of /stats generically, so new ones need no change here. */
-export function statsPage(version: string, ready: Probe, figures: Figures): string {
+export function statsPage(version: string, ready: Probe, stats: Stats): string {
   const plain: [string, unknown][] = []
   const groups: string[] = []
-  for (const [key, value] of Object.entries(figures)) {
+  for (const [key, value] of Object.entries(stats)) {
     if (key === 'warnings') continue
     if (typeof value !== 'object' || value === null) plain.push([key, value])
-    else groups.push(`<h2>${escaped(TITLES[key] ?? keyToWords(key))}</h2>\n${list(Object.entries(value))}`)
+    else
+      groups.push(`<h2>${escapeHtml(TITLES[key] ?? humanizeKey(key))}</h2>\n${list(Object.entries(value))}`)
   }
-  const { warnings } = figures
-  const warned = Array.isArray(warnings) && warnings.length > 0 ? warnings : []
+  const { warnings } = stats
+  const warningList = Array.isArray(warnings) && warnings.length > 0 ? warnings : []
   return page(
     'Skep: statistics',
     `<h1>Statistics</h1>
 ${state(ready)}
-${warned.length === 0 ? '' : `<h2>Warnings</h2>\n<ul>${warned.map((w) => `<li>${escaped(String(w))}</li>`).join('')}</ul>`}
+${warningList.length === 0 ? '' : `<h2>Warnings</h2>\n<ul>${warningList.map((w) => `<li>${escapeHtml(String(w))}</li>`).join('')}</ul>`}
 <h2>Replica</h2>
 ${list(plain)}
 ${groups.join('\n')}
@@ -194,21 +195,21 @@ ${footer(version)}`,
 
 const footer = (version: string): string =>
   `<nav><a href="/">Start</a> <a href="/app">Cluster</a> <a href="/stats">Statistics</a> <a href="/metrics">Metrics</a></nav>
-<p><small>Skep ${escaped(version)}. /stats is also available as JSON.</small></p>`
+<p><small>Skep ${escapeHtml(version)}. /stats is also available as JSON.</small></p>`
 
 const list = (rows: readonly (readonly [string, unknown])[]): string =>
-  `<dl>\n${rows.map(([key, value]) => `<div><dt>${escaped(label(key))}</dt><dd>${shown(key, value)}</dd></div>`).join('\n')}\n</dl>`
+  `<dl>\n${rows.map(([key, value]) => `<div><dt>${escapeHtml(label(key))}</dt><dd>${formatValue(key, value)}</dd></div>`).join('\n')}\n</dl>`
 
 /** Converts a key to words, for example `responsesPerSecond` to "responses per second". */
-const keyToWords = (key: string): string =>
+const humanizeKey = (key: string): string =>
   key.replace(/_/g, ' ').replace(/[a-z0-9][A-Z]/g, (c) => `${c[0]} ${c[1]!.toLowerCase()}`)
 
 const label = (key: string): string =>
-  key === 'id' ? 'ID' : keyToWords(key.replace(/Seconds$/, '').replace(/Now$/, ' now'))
+  key === 'id' ? 'ID' : humanizeKey(key.replace(/Seconds$/, '').replace(/Now$/, ' now'))
 
-function shown(key: string, value: unknown): string {
+function formatValue(key: string, value: unknown): string {
   if (typeof value === 'boolean') return value ? 'yes' : 'no'
-  if (typeof value !== 'number') return escaped(String(value))
+  if (typeof value !== 'number') return escapeHtml(String(value))
   if (/Seconds$/.test(key)) return duration(value)
   if (/bytes/i.test(key) && value >= 1024) return `${binary(value)}`
   return value.toLocaleString('en')

@@ -3,7 +3,7 @@
 
 import { headerValue, type RequestHead } from '../common/messages.ts'
 import type { Probe } from '../health/health.ts'
-import { announceUrls, type Figures, PAGE_POLICY, startPage, statsPage } from './html.ts'
+import { announceUrls, PAGE_POLICY, type Stats, startPage, statsPage } from './html.ts'
 
 export type PageSources = {
   readonly version: string
@@ -28,7 +28,7 @@ export type Page = {
   /** Header fields in addition to the defaults for pages. */
   readonly fields?: { readonly [name: string]: string }
   /** If true, the default header fields are omitted. */
-  readonly bare?: true
+  readonly omitDefaultFields?: true
 }
 
 /** Default header fields of every page. */
@@ -52,7 +52,7 @@ const acceptsHtml = (accept: string): boolean =>
 export const PATHS = ['/', '/announce', '/scrape', '/app', '/stats', '/metrics', '/livez', '/readyz'] as const
 
 /** Renders the resource at `path`, adapted to the request's Host and Accept headers. */
-export async function pageOf(
+export async function renderPage(
   { path, host, fields }: RequestHead,
   secure: boolean,
   sources: PageSources,
@@ -61,13 +61,12 @@ export async function pageOf(
   switch (path) {
     case '/': {
       // If the statistics fail, the start page still shows the announce URLs.
-      const figures = (await Promise.resolve(sources.stats()).catch(() => ({}))) as Figures
+      const figures = (await Promise.resolve(sources.stats()).catch(() => ({}))) as Stats
       return html(startPage(announceUrls(host, udpPort, secure), version, ready(), figures))
     }
     case '/stats': {
       const stats = await sources.stats()
-      if (acceptsHtml(headerValue(fields, 'accept')))
-        return html(statsPage(version, ready(), stats as Figures))
+      if (acceptsHtml(headerValue(fields, 'accept'))) return html(statsPage(version, ready(), stats as Stats))
       const announce = announceUrls(host, udpPort, secure)
       return {
         status: 200,
@@ -88,18 +87,18 @@ export async function pageOf(
     case '/robots.txt':
       return textPage(200, 'User-agent: *\nDisallow: /')
     default: {
-      const part = sources.app(path, headerValue(fields, 'accept-encoding'))
-      if (part !== null) return part
+      const file = sources.app(path, headerValue(fields, 'accept-encoding'))
+      if (file !== null) return file
       return textPage(404, `Not found. This BitTorrent tracker serves ${PATHS.join(' ')}`)
     }
   }
 }
 
 /** Wraps `make` so that concurrent callers share one invocation. */
-export function singleFlight<T>(make: () => Promise<T>): () => Promise<T> {
+export function singleFlight<T>(compute: () => Promise<T>): () => Promise<T> {
   let pending: Promise<T> | null = null
   return () => {
-    pending ??= make().finally(() => {
+    pending ??= compute().finally(() => {
       pending = null
     })
     return pending

@@ -38,9 +38,9 @@ class Fixture {
       const fields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
       this.sockets.take(socket, { method, path: url, query: '', passkey: null, fields }, rest, {
         from: { v6: false, words: new Int32Array(4) },
-        room: () => this.left > 0,
+        hasRoom: () => this.left > 0,
         use: () => this.left--,
-        later: (task) => this.tasks.push(task),
+        defer: (task) => this.tasks.push(task),
       })
     })
     await once(this.server.listen(0, '127.0.0.1'), 'listening')

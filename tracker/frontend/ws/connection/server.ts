@@ -49,11 +49,11 @@ export type Handshake = {
 export type Share = {
   readonly from: Origin
   /** True if some budget is left in this iteration. */
-  room(): boolean
+  hasRoom(): boolean
   /** Charges the size of a message and of the responses to it. */
   use(requestBytes: number, responseBytes: number): void
   /** Schedules a call of `turn` in the next iteration. */
-  later(task: { turn(): void }): void
+  defer(task: { turn(): void }): void
 }
 
 export type WebSocketsOptions = {
@@ -209,7 +209,7 @@ class WebSocketClient implements Client {
   turn(): void {
     const { queued, share, options } = this
     let processed = 0
-    while (processed < queued.length && !this.isClosed && share.room()) {
+    while (processed < queued.length && !this.isClosed && share.hasRoom()) {
       const data = queued[processed++]!
       this.totals.unprocessed -= sizeOf(data)
       const text = data.toString('utf8')
@@ -218,7 +218,7 @@ class WebSocketClient implements Client {
       share.use(text.length, this.sentBytes - before)
     }
     this.queued = queued.slice(processed)
-    if (this.queued.length > 0) share.later(this)
+    if (this.queued.length > 0) share.defer(this)
     this.updateFlow()
   }
 

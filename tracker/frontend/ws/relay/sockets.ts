@@ -18,10 +18,10 @@ import {
 import { CLOSE, reasonOf } from '@skep/wire/agent/control-socket.ts'
 import { KEY_BYTES, noiseInitiate } from '@skep/wire/crypto/noise.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
-import { AgentCalls } from './forwarding.ts'
-import { type Callee, type ConnectedAgent, ConnectedAgents, parseCallTarget } from './connections.ts'
 import type { WebCounts } from '../connection/counters.ts'
 import type { Handshake, Share } from '../connection/server.ts'
+import { type Callee, type ConnectedAgent, ConnectedAgents, parseCallTarget } from './connections.ts'
+import { AgentCalls } from './forwarding.ts'
 
 /** Maximum numbers of agents and of web UI clients per replica. */
 const MAX_AGENTS = 1000
@@ -97,7 +97,13 @@ export class AgentSockets {
     const headers = Object.fromEntries(handshake.fields)
     const request = { method: handshake.method, url: handshake.path, headers } as unknown as IncomingMessage
     this.server.handleUpgrade(request, socket, rest, (webSocket) => {
-      const client = { webSocket, sinceMs: this.options.now(), pongReceived: true, identified: false, isCredentialValid: () => true }
+      const client = {
+        webSocket,
+        sinceMs: this.options.now(),
+        pongReceived: true,
+        identified: false,
+        isCredentialValid: () => true,
+      }
       this.clients.add(client)
       webSocket.on('error', () => webSocket.terminate())
       webSocket.on('pong', () => {
@@ -117,7 +123,8 @@ export class AgentSockets {
     const rejection = this.options.rejectionReason(handshake)
     if (rejection !== '' || this.agents.size >= MAX_AGENTS) {
       counts.agentsRefused++
-      if (rejection === '') webSocket.close(CLOSE.busy, `this replica has reached its limit of ${MAX_AGENTS} relayed agents`)
+      if (rejection === '')
+        webSocket.close(CLOSE.busy, `this replica has reached its limit of ${MAX_AGENTS} relayed agents`)
       else close(webSocket, CLOSE.unauthorized, rejection)
       return
     }
@@ -136,7 +143,8 @@ export class AgentSockets {
         if (target === null) return webSocket.close(CLOSE.malformed, 'invalid public key')
         proof = { key: bytes, finish: target.finish }
         send(target.message)
-      } else if (proof.finish(bytes) === null) webSocket.close(CLOSE.malformed, 'proof of key ownership failed')
+      } else if (proof.finish(bytes) === null)
+        webSocket.close(CLOSE.malformed, 'proof of key ownership failed')
       else {
         counts.agents++
         client.identified = true
@@ -158,7 +166,10 @@ export class AgentSockets {
       return
     }
     if (this.webUiClients >= MAX_UI_CLIENTS) {
-      webSocket.close(CLOSE.busy, `this replica has reached its limit of ${MAX_UI_CLIENTS} web UI connections`)
+      webSocket.close(
+        CLOSE.busy,
+        `this replica has reached its limit of ${MAX_UI_CLIENTS} web UI connections`,
+      )
       return
     }
     this.webUiClients++
@@ -176,7 +187,8 @@ export class AgentSockets {
       if (target === null) return webSocket.close(CLOSE.malformed, 'the first message must identify an agent')
       client.identified = true
       counts.agentCalls++
-      callee = this.agents.call(target.identifier, target.first, caller) ?? this.calls.call(bytes, caller, now())
+      callee =
+        this.agents.call(target.identifier, target.first, caller) ?? this.calls.call(bytes, caller, now())
     })
     webSocket.once('close', () => {
       this.webUiClients--
@@ -196,9 +208,9 @@ export class AgentSockets {
       this.options.counts.agentBytes += bytes.length
       onMessage(bytes)
       share.use(bytes.length, bytes.length)
-      if (share.room()) return
+      if (share.hasRoom()) return
       webSocket.pause()
-      share.later({ turn: () => webSocket.resume() })
+      share.defer({ turn: () => webSocket.resume() })
     })
   }
 
@@ -221,7 +233,8 @@ export class AgentSockets {
         webSocket.terminate()
         continue
       }
-      if (!client.isCredentialValid()) close(webSocket, CLOSE.unauthorized, "the agent's passkey or client key was revoked")
+      if (!client.isCredentialValid())
+        close(webSocket, CLOSE.unauthorized, "the agent's passkey or client key was revoked")
       client.pongReceived = false
       webSocket.ping()
       if (identified && webSocket.protocol === AGENT_PROTOCOL)
