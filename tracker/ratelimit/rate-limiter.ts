@@ -23,7 +23,7 @@ const UNLIMITED = 2 ** 30
 /**
  * At the onset of a flood its addresses still have low levels. During the first ONSET_MS of an overload, the
  * limiter therefore also detects addresses that send more than BURST requests within about BURST_MS. An
- * overload counts as new only after CALM_MS without one. Times are in milliseconds.
+ * overload counts as new only after RECOVERY_MS without one. Times are in milliseconds.
  */
 const ONSET_MS = 1000
 const RECOVERY_MS = 2000
@@ -91,7 +91,7 @@ export class RateLimiter {
   /** Total cost admitted since the last recalculation. */
   private admittedCost = 0
   /**
-   * Histogram of recently requested cost by sender level. `looks` is the decayed number of intervals that it
+   * Histogram of recently requested cost by sender level. `demandWeight` is the decayed number of intervals that it
    * covers.
    */
   private readonly demand = new Float64Array(BUCKETS)

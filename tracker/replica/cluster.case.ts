@@ -140,7 +140,7 @@ class TestNode {
 export type ClusterOptions = {
   readonly seed?: number
   readonly options?: Partial<MemberOptions<unknown>>
-  /** Fractions of frames that are lost (`loss`) and duplicated (`twice`). */
+  /** Fractions of frames that are lost (`loss`) and duplicated (`duplication`). */
   readonly loss?: number
   readonly duplication?: number
   /** Maximum random delay, added to a base latency of 0.2 ms. */
@@ -163,7 +163,7 @@ export class Cluster {
   loss: number
   /** Called for every frame sent. Return false to drop the frame. */
   onFrame: (frame: Frame) => boolean = () => true
-  /** The last value submitted by `ask`. */
+  /** The last value submitted by `submit`. */
   private value = 0
 
   private constructor(core: Core, o: ClusterOptions) {
@@ -251,7 +251,7 @@ export class Cluster {
   }
   private streams: Promise<void>[] = []
 
-  /** Submits a client change to member `by`. Returns its unique value. */
+  /** Submits a client change to a member. Returns its unique value. */
   submit(memberId: number): number {
     const node = this.nodes.get(memberId)!
     this.value++

@@ -51,7 +51,7 @@ export class DiskStall<T> {
     return this.sinceMs !== null
   }
 
-  /** Updates `refusing` from the members' disk readiness. */
+  /** Updates `rejectingChanges` from the members' disk readiness. */
   updateRejecting(confState: ConfState, term: number, nowMs: number): void {
     const { id, diskHealth, events, batcher } = this.options
     diskHealth.record(id, this.failing, nowMs)

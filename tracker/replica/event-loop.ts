@@ -34,7 +34,7 @@ export type EventLoopOptions = {
 export type EventLoopStats = { readonly syncMs: ReturnType<typeof histogram>; failedWrites: number }
 
 /**
- * Runs the loop until `ended` returns true, updating the statistics in `driven`. Throws any error other than
+ * Runs the loop until `shouldExit` returns true, updating the statistics in `loopStats`. Throws any error other than
  * a failed log write.
  */
 export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStats): Promise<void> => {

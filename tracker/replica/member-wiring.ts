@@ -20,7 +20,7 @@ import { LeadershipTransfers } from './planned-transfers.ts'
 import { Replica } from './ready-loop/replica.ts'
 import { NOTICE_REJECTED } from './transport/frames/frame-body.ts'
 
-/** Ticks per keepalive interval. The election timeout is `missed` times this. */
+/** Ticks per keepalive interval. The election timeout is `maxMissedKeepalives` times this. */
 export const KEEPALIVE_TICKS = 10
 /**
  * Ticks between heartbeats. A follower's lease starts at a timestamp that made a round trip to the leader,

@@ -1,5 +1,5 @@
 // One member of a Raft group. Combines the Raft loop with elections, batch forwarding and leases. It has no
-// sockets, timers, clock or randomness: callers drive it with `turn` and `receive` and pass in the time, so
+// sockets, timers, clock or randomness: callers drive it with `runOnce` and `receive` and pass in the time, so
 // the simulator runs exactly this code. The state machine and membership decisions are supplied from outside.
 
 import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
@@ -142,7 +142,7 @@ export class Member<T> {
   }
 
   /**
-   * Runs one iteration (see `Replica.turn`) and flushes the transport. Throws IncarnationRejected if the
+   * Runs one iteration (see `Replica.runOnce`) and flushes the transport. Throws IncarnationRejected if the
    * cluster has rejected this incarnation.
    */
   runOnce(nowMs: number): ReturnType<Replica['runOnce']> {
@@ -178,7 +178,7 @@ export class Member<T> {
     this.options.transport.flush()
   }
 
-  /** Returns the time at which `turn` next has work, unless input arrives first. */
+  /** Returns the time at which `runOnce` next has work, unless input arrives first. */
   nextDueMs(nowMs: number): number {
     const campaignMs = this.status.role === 'leader' ? Number.POSITIVE_INFINITY : this.campaignAt()
     return Math.min(
@@ -190,7 +190,7 @@ export class Member<T> {
   }
 
   /**
-   * Returns true if new changes would have to wait anyway, for a message from another member or until `due`.
+   * Returns true if new changes would have to wait anyway, for a message from another member or until `nextDueMs`.
    */
   isWaitingForRound(nowMs: number): boolean {
     return this.replica.isLeader ? nowMs < this.batcher.roundEndsMs : this.forwarder.isWaitingForRound
@@ -248,7 +248,7 @@ export class Member<T> {
     return true
   }
 
-  /** Marks this incarnation as rejected, so that `turn` throws. '' has no effect. */
+  /** Marks this incarnation as rejected, so that `runOnce` throws. '' has no effect. */
   rejectIncarnation(reason: string): void {
     this.rejectionReason ||= reason
   }

@@ -37,7 +37,7 @@ export const drawBootstrapRecord = (random: Random, expires: boolean): Bootstrap
   }
 }
 
-/** Returns the bootstrap record for a cluster at version `level`. */
+/** Returns the bootstrap record for a cluster at version `clusterVersion`. */
 export const bootstrapRecordAt = (
   { hashKey, ...record }: BootstrapRecord,
   clusterId: string,

@@ -191,7 +191,7 @@ export class ReferenceModel {
     for (const restoreChunk of staged.chunks) this.restore(restoreChunk)
   }
 
-  /** Restores one torrent from a chunk in the format of swarm/sheets.ts. */
+  /** Restores one torrent from a chunk in the format of swarm/snapshot/restore-chunks.ts. */
   private restore(words: Int32Array): void {
     const swarm = words[1]!
     const peers: ModelSwarm['peers'] = new Map()

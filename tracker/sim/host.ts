@@ -141,7 +141,7 @@ export interface Member {
   readonly joint: boolean
   /** True if its whole log is applied, so that no membership change is pending. */
   readonly isFullyApplied: boolean
-  /** True if Raft has elected it. `leads` also requires an applied entry of its term. */
+  /** True if Raft has elected it. `isLeader` also requires an applied entry of its term. */
   readonly elected: boolean
   /** True if it was the leader as of its last loop iteration. */
   readonly isLeader: boolean

@@ -1,6 +1,6 @@
 // Passkey accounting in a simulated cluster. The leader issues one passkey, and some clients announce with it
 // and track the totals that they report. The checkers compute the expected totals from the history,
-// independently of swarm/accounting.ts.
+// independently of swarm/credentials/accounting.ts.
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
@@ -111,7 +111,7 @@ export class TransferCounter {
   }
 }
 
-/** The totals in a committed change. `who` identifies the client and its torrent. */
+/** The totals in a committed change. `clientKey` identifies the client and its torrent. */
 export type ReportedTotals = ByteTotals & { readonly clientKey: string; readonly started: boolean }
 
 /** Reference model of the passkey's account, computed from the history. */

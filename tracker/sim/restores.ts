@@ -1,5 +1,5 @@
 // Online restores in a simulated cluster: an earlier copy of a leader's table replaces the current one,
-// through the real log and table. control/restoring.ts does this in production. A failed proposal aborts the
+// through the real log and table. admin/control/restore.ts does this in production. A failed proposal aborts the
 // restore. Each record is sent as its own chunk, so that a restore has many.
 
 import type { Member } from '../replica/member.ts'

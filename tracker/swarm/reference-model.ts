@@ -12,7 +12,7 @@ export type ModelPeer = {
   /** The peer_id if the table stores details, otherwise ''. */
   readonly peerId: string
 }
-/** `homes` holds the member incarnations that have a socket of this browser, as `member/incarnation`. */
+/** `owners` holds the member incarnations that have a socket of this browser, as `member/incarnation`. */
 type ModelBrowser = { seeder: boolean; readonly owners: Set<string> }
 export type ModelSwarm = {
   readonly peers: Map<string, ModelPeer>

@@ -85,7 +85,7 @@ export class PendingChanges<P extends PendingCommit> {
     return false
   }
 
-  /** Passes each available outcome to `settle`, which calls `take` for the changes that it has finished. */
+  /** Passes each available outcome to `settle`, which calls `release` for the changes that it has finished. */
   drain(settle: (sequence: number, outcome: number) => void): void {
     const { outcomes, changes } = this
     while (outcomes.next()) {
@@ -105,7 +105,7 @@ export class PendingChanges<P extends PendingCommit> {
     this.slots[sequence & this.changes.mask] = null
   }
 
-  /** Calls `giveUp` once for each change that has waited longer than `waitMs`. */
+  /** Calls `abandon` once for each change that has waited longer than `waitMs`. */
   timedOut(nowMs: number, waitMs: number, abandon: (change: P) => void): void {
     const { changes } = this
     for (let n = this.oldest; n !== changes.tail; n = (n + 1) | 0) {

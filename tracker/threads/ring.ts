@@ -10,7 +10,7 @@ const HEAD = 0
 const TAIL = 16
 const SLEEPING = 32
 
-/** Size of a change record in words. The layout is in swarm/change.ts. */
+/** Size of a change record in words. The layout is in swarm/table/change.ts. */
 export const RECORD_WORDS = 24
 
 export const ringBuffer = (words: number): SharedArrayBuffer => {
@@ -51,7 +51,7 @@ export class WordRing {
     return free
   }
 
-  /** Producer: appends one word without publishing it. Check `room` first. */
+  /** Producer: appends one word without publishing it. Check `freeWords` first. */
   push(word: number): void {
     this.words[this.tail & this.mask] = word
     this.tail = (this.tail + 1) | 0

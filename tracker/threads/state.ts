@@ -67,7 +67,7 @@ export class Control {
   }
 
   /**
-   * Returns true if the response to a committed change may be sent now. Unlike `mayAnswer`, this also holds
+   * Returns true if the response to a committed change may be sent now. Unlike `canServeReads`, this also holds
    * while stopping.
    */
   canSendCommitted(nowMs: number): boolean {
@@ -151,7 +151,7 @@ export class Control {
     Atomics.store(this.words, REPLICA_SLEEPING, 0)
   }
 
-  /** Blocks the replica thread for `forMs`, or until `goOn` is called. */
+  /** Blocks the replica thread for `forMs`, or until `resume` is called. */
   pause(forMs: number): void {
     Atomics.wait(this.words, PAUSED, 0, forMs)
   }

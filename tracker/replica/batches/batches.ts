@@ -6,8 +6,8 @@
 //
 // Rejecting batch n guarantees that this leader has not appended n or any later batch, and never will, so the
 // member reuses n for its next batch. A delayed copy of the rejected batch must not be mistaken for the new
-// one. Each batch therefore carries the leader's term and a flow, an epoch that the member increments after
-// each rejection. The leader accepts nothing from an older flow.
+// one. Each batch therefore carries the leader's term and an epoch, which the member increments after
+// each rejection. The leader accepts nothing from an older epoch.
 
 /**
  * Returns true if batch number `a` comes after `b`, using serial number arithmetic. Numbers are 32-bit and
@@ -27,13 +27,13 @@ export type Batch<T> = {
   abandoned: boolean
 }
 
-/** Modulus of flow numbers. */
+/** Modulus of epoch numbers. */
 const EPOCHS = 0x10000
 
-/** Returns true if flow `a` is older than `b`, using serial number arithmetic. */
+/** Returns true if epoch `a` is older than `b`, using serial number arithmetic. */
 const isOlderEpoch = (a: number, b: number): boolean => a !== b && ((b - a) & (EPOCHS - 1)) < EPOCHS / 2
 
-/** Packs flow and batch number into the 48-bit integer used on the wire. */
+/** Packs epoch and batch number into the 48-bit integer used on the wire. */
 export const wireNumber = (epoch: number, number: number): number => epoch * 2 ** 32 + (number >>> 0)
 export const epochOf = (wire: number): number => Math.floor(wire / 2 ** 32)
 export const numberOf = (wire: number): number => (wire % 2 ** 32) | 0
@@ -89,7 +89,7 @@ export class InFlightBatches<T> {
   }
 
   /**
-   * Handles a rejection: removes and returns batch `number` and all later ones. A rejection for another flow
+   * Handles a rejection: removes and returns batch `number` and all later ones. A rejection for another epoch
    * is a duplicate and returns nothing.
    */
   rejected(epoch: number, number: number): Batch<T>[] {
@@ -137,10 +137,10 @@ export class ExpectedBatches {
 
   /**
    * Classifies a batch that was sent to the leader of `term`:
-   * - 'take': it is the next one.
-   * - 'old': it is a duplicate or meant for another term. Ignore it.
+   * - 'accept': it is the next one.
+   * - 'duplicate': it is a duplicate or meant for another term. Ignore it.
    * - 'early': an earlier batch is missing. It will be resent.
-   * - 'refused': its flow was already rejected. Repeat the rejection.
+   * - 'refused': its epoch was already rejected. Repeat the rejection.
    */
   classify(
     term: number,
@@ -163,7 +163,7 @@ export class ExpectedBatches {
     this.members.set(member, { incarnation, number, epoch })
   }
 
-  /** Records a rejection: neither this batch nor a later one of this flow will be proposed. */
+  /** Records a rejection: neither this batch nor a later one of this epoch will be proposed. */
   reject(member: number, incarnation: number, number: number, epoch: number): void {
     this.members.set(member, { incarnation, number: (number - 1) | 0, epoch: (epoch + 1) % EPOCHS })
   }

@@ -97,7 +97,7 @@ export class BatchForwarder<T> {
   }
 
   /**
-   * Sends the batches that are due to the leader. `along` means that a write to the leader is happening
+   * Sends the batches that are due to the leader. `piggyback` means that a write to the leader is happening
    * anyway, so waiting changes are sent with it.
    */
   runOnce(nowMs: number, piggyback = false): void {
@@ -139,7 +139,7 @@ export class BatchForwarder<T> {
     return true
   }
 
-  /** Returns the time at which `turn` next has work. */
+  /** Returns the time at which `runOnce` next has work. */
   nextDueMs(nowMs: number): number {
     if (this.leaderId === 0) return Number.POSITIVE_INFINITY
     if (nowMs < this.blockedUntilMs) return this.blockedUntilMs
@@ -172,7 +172,7 @@ export class BatchForwarder<T> {
     this.batches.applied(incarnation, number)
   }
 
-  /** Calls `strange` unless the batch was created by this incarnation or an earlier one. */
+  /** Calls `onForeignBatch` unless the batch was created by this incarnation or an earlier one. */
   private checkOwnership(incarnation: number, number: number): void {
     const batch = incarnation === this.options.incarnation && isAfter(this.batches.next, number)
     if (incarnation >= this.options.incarnation && !batch) this.options.onForeignBatch(incarnation, number)

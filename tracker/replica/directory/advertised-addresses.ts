@@ -18,8 +18,8 @@ export type AdvertisedAddress = {
 }
 
 /**
- * State of an incarnation: current (`counts`), not yet confirmed by a leader (`open`), or superseded
- * (`past`).
+ * State of an incarnation. It is `unconfirmed` until a leader has accepted it as `current`, and
+ * `superseded` once a newer one exists.
  */
 export type IncarnationState = 'current' | 'unconfirmed' | 'superseded'
 
@@ -65,7 +65,7 @@ export class AdvertisedAddresses {
   }
 
   /**
-   * Returns the extra addresses to dial. Unlike `moved`, it includes unconfirmed incarnations that connected
+   * Returns the extra addresses to dial. Unlike `changed`, it includes unconfirmed incarnations that connected
    * directly.
    */
   toDial(directory: Directory, leader: number): AdvertisedAddress[] {

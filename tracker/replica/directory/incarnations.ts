@@ -1,4 +1,4 @@
-// Detects stale and duplicate copies of a member's data directory. An incarnation (`life`) is one start of a
+// Detects stale and duplicate copies of a member's data directory. An incarnation is one start of a
 // replica, which describes itself when it connects. Each member persists, for every other member, the current
 // incarnation and the number of log batches that it has reported as synced. A rolled-back directory, or a
 // copy started alongside the original, contradicts that record and is rejected.
@@ -105,7 +105,7 @@ export class IncarnationRegistry {
   private rejectionReason = ''
   /** Urgency of unsaved changes. 'now', used for a new incarnation, needs a synced write. */
   saveUrgency: '' | 'soon' | 'now' = ''
-  /** Number of rejected connections. `refusedBecause` is the last reason. */
+  /** Number of rejected connections. `lastRejectionReason` is the latest reason. */
   rejectedCount = 0
   lastRejectionReason = ''
 
@@ -125,7 +125,7 @@ export class IncarnationRegistry {
     return this.known.get(id) ?? null
   }
 
-  /** Classifies an incarnation as current ('counts'), superseded ('past') or not yet decided ('open'). */
+  /** Classifies an incarnation as current, superseded or not yet confirmed by a leader. */
   incarnationState({
     id,
     nonce,
@@ -275,10 +275,10 @@ export class IncarnationRegistry {
     await log.setIncarnations(this.encode(), saveUrgency === 'now').catch(() => {})
   }
 
-  /** Encodes the registry for storage: a little-endian CRC-32 of the rest, then JSON. */
+  /** Encodes the registry for storage: a little-endian CRC-32 of the rest, then JSON. The key `verdict` holds the reason for a permanent rejection. */
   encode(): Uint8Array {
-    const { rejectionReason } = this
-    const text = Buffer.from(JSON.stringify({ v: 1, rejectionReason, known: [...this.known.values()] }))
+    const stored = { v: 1, verdict: this.rejectionReason, known: [...this.known.values()] }
+    const text = Buffer.from(JSON.stringify(stored))
     const out = Buffer.alloc(CRC_BYTES + text.length)
     out.writeUInt32LE(crc32(text))
     out.set(text, CRC_BYTES)

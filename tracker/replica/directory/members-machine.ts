@@ -13,7 +13,7 @@ const MAGIC = 0x444d4b53 // "SKMD"
 const HEADER_BYTES = 8
 
 /**
- * A state machine with the member directory. Call `configured` from `Source.configured`. The constructor's
+ * A state machine with the member directory. Call `onConfigurationChange` from `EntrySource.onConfigurationChange`. The constructor's
  * callback runs when a member is removed, at the same entry on every replica, so that the machine can free
  * that member's state.
  */

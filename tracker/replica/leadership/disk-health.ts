@@ -9,7 +9,7 @@ export class DiskHealth {
   private readonly failingUntilMs = new Map<number, number>()
   private readonly reportTtlMs: number
 
-  /** A failure report expires after `forgetMs` unless it is repeated. */
+  /** A failure report expires after `reportTtlMs` unless it is repeated. */
   constructor(reportTtlMs: number) {
     this.reportTtlMs = reportTtlMs
   }

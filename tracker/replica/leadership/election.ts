@@ -44,7 +44,7 @@ export class Election {
   private lastMs = Number.NEGATIVE_INFINITY
   private notBeforeMs = Number.NEGATIVE_INFINITY
 
-  /** `heardMs` is the last time at which a leader was, or may have been, heard. */
+  /** `lastContactMs` is the last time at which a leader was, or may have been, heard. */
   constructor(times: ElectionTimes, lastContactMs: number) {
     this.times = times
     this.lastContactMs = lastContactMs

@@ -1,10 +1,9 @@
-// The lease arithmetic (docs/concepts/consistency.md, "Lease"): until when may a replica answer reads from
-// its own table? Refuses: clocks and messages. All times are milliseconds of the monotonic clock of whoever's
-// name they carry.
+// Computes until when a replica may serve reads from its own table (docs/concepts/consistency.md, "Lease").
+// The functions are pure. Times are in milliseconds, each on the monotonic clock of the member that took it.
 //
-// Every frame carries its sender's time and echoes the newest one it stepped from the other side in this
-// term. So a member knows: "at my time t they still took me for the leader", whatever their clocks say.
-// Raft's own CheckQuorum is no lease: a leader that is cut off may reign for two election timeouts.
+// Every frame carries its sender's timestamp and echoes the newest one received in this term. An echo of
+// time t proves that the other member still followed this leader at t, without synchronized clocks. Raft's
+// CheckQuorum is not sufficient, because a partitioned leader can stay in office for two election timeouts.
 
 import type { ConfState, Status } from '@skep/raft'
 

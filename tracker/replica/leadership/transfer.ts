@@ -59,7 +59,7 @@ export class LeadershipTransfer {
 }
 
 /**
- * Returns the most preferred voter that is active, passes `fit` and is at most `lag` entries behind. Returns
+ * Returns the most preferred voter that is active, passes `eligible` and is at most `lag` entries behind. Returns
  * 0 if there is none.
  */
 export const successor = (

@@ -42,7 +42,7 @@ const EMPTY_META: Meta = {
 }
 
 /**
- * Verifies the log and returns its state. `fresh` means that the directory was just created and must hold no
+ * Verifies the log and returns its state. `isNew` means that the directory was just created and must hold no
  * records.
  */
 export const checkLog = async (
@@ -121,7 +121,7 @@ const checkAgainstMark = (meta: Meta, mark: Mark, damaged: Damaged): void => {
     )
 }
 
-/** Verifies all entries and returns their sizes. With `any`, returns as soon as one entry is found. */
+/** Verifies all entries and returns their sizes. With `stopAtFirst`, returns as soon as one entry is found. */
 const checkEntries = async (
   store: KeyValue,
   group: number,

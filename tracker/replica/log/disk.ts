@@ -36,7 +36,7 @@ export interface LogDisk {
   /** Location of the log, for error messages. */
   readonly location: string
   /**
-   * Validates or initializes the directory. Returns true if it was empty. Throws LogLocked, LogFormat or
+   * Validates or initializes the directory. Returns true if it was empty. Throws LogLocked, LogFormatUnsupported or
    * LogDamaged.
    */
   prepareDirectory(): Promise<boolean>

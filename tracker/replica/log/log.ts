@@ -57,7 +57,7 @@ export interface LogStore {
    * replica.
    */
   readonly identity: Uint8Array | null
-  /** The other members' incarnations, as stored with `setLives`, or null if none were stored. */
+  /** The other members' incarnations, as stored with `setIncarnations`, or null if none were stored. */
   readonly incarnations: Uint8Array | null
   /** The batch counter when the log was opened. It is never reset during the data directory's lifetime. */
   readonly batchAtOpen: number
@@ -67,7 +67,7 @@ export interface LogStore {
    * True if the machine crashed while running with `--fsync interval`. Acknowledged changes may be missing.
    */
   readonly uncleanShutdown: boolean
-  /** The error of a failed write until `heal` succeeds, otherwise null. */
+  /** The error of a failed write until `recover` succeeds, otherwise null. */
   readonly failed: LogWriteFailed | null
 
   /**
@@ -96,7 +96,7 @@ export interface LogStore {
   nextIncarnation(): Promise<number>
   setIdentity(identity: Uint8Array): Promise<void>
   /**
-   * Stores the other members' incarnations (see membership/lives.ts). Without `sync`, they become durable
+   * Stores the other members' incarnations (see directory/incarnations.ts). Without `sync`, they become durable
    * with the next synced batch.
    */
   setIncarnations(incarnations: Uint8Array, sync: boolean): Promise<void>
@@ -117,7 +117,7 @@ export interface LogStore {
   purge(): Promise<void>
 }
 
-/** The log is corrupt and its data must be considered lost. `place` is where the corruption was found. */
+/** The log is corrupt and its data must be considered lost. `location` is where the corruption was found. */
 export class LogDamaged extends Error {
   override readonly name = 'LogDamaged'
   readonly location: string
@@ -150,7 +150,7 @@ export class LogFormatUnsupported extends Error {
   override readonly name = 'LogFormat'
 }
 
-/** A write did not reach the disk. The log accepts no writes until `heal` succeeds. */
+/** A write did not reach the disk. The log accepts no writes until `recover` succeeds. */
 export class LogWriteFailed extends Error {
   override readonly name = 'LogWriteFailed'
   /** True if the disk is full or a quota is exceeded. Recovery is possible once space is freed. */

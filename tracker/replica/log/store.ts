@@ -55,7 +55,7 @@ type Job = {
   readonly reject: (error: Error) => void
 }
 
-/** Opens and verifies the log. Rejects with LogLocked, LogFormat, LogDamaged or LogWriteFailed. */
+/** Opens and verifies the log. Rejects with LogLocked, LogFormatUnsupported, LogDamaged or LogWriteFailed. */
 export const openLog = async (disk: LogDisk, options: LogOptions): Promise<LogStore> => {
   const isNew = await disk.prepareDirectory()
   let store: KeyValue | undefined
@@ -418,7 +418,7 @@ class Log implements LogStore {
       try {
         await this.write(job)
       } catch (error) {
-        // Reject every caller, but keep the jobs queued in order so that `heal` can write them.
+        // Reject every caller, but keep the jobs queued in order so that `recover` can write them.
         this.failed = new LogWriteFailed(isDiskFullError(error), error)
         this.running = false
         for (const waiting of this.jobs) waiting.reject(this.failed)

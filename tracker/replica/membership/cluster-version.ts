@@ -1,4 +1,4 @@
-// Decides when the cluster version (`level`) may be raised, and rejects members that do not support it. The
+// Decides when the cluster version may be raised, and rejects members that do not support it. The
 // state machine defines what each version means.
 
 import type { Hello, Rejection } from '../transport/frames/frame-body.ts'
@@ -10,14 +10,14 @@ export type UpgradeReadiness = {
   readonly id: number
   /** The highest version that the member supports, or 0 if it has not been heard from. */
   readonly supportedVersion: number
-  /** The version that the member currently agrees to upgrade to. Never above `supports`. */
+  /** The version that the member currently agrees to upgrade to. Never above `supportedVersion`. */
   readonly agreedVersion: number
   /** Time since its last frame, or null if there was none. */
   readonly msSinceContact: number | null
 }
 
 /**
- * `to` is the version to upgrade to now, or 0 for none. `waits` then gives the reason, or is '' if there is
+ * `to` is the version to upgrade to now, or 0 for none. `pendingReason` then gives the reason, or is '' if there is
  * no higher version.
  */
 export type VersionUpgrade = { readonly to: number; readonly pendingReason: string }

@@ -66,7 +66,7 @@ export class MembershipController {
     return this.busy
   }
 
-  /** Time at which `turn` next has work. */
+  /** Time at which `runOnce` next has work. */
   get nextDueMs(): number {
     return this.busy ? Number.POSITIVE_INFINITY : this.dueMs
   }
@@ -116,7 +116,7 @@ export class MembershipController {
       : reply(false, `${step.message}: done, so repeat the request on ${to}`, true)
   }
 
-  /** Handles a request from a joining or leaving replica, for `Receiver.question`. */
+  /** Handles a request from a joining or leaving replica, for `Receiver.onQuery`. */
   async handleQuery(bytes: Uint8Array): Promise<Uint8Array> {
     const query = decodeMembershipQuery(bytes)
     return encodeMembershipResponse(

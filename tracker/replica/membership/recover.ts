@@ -32,7 +32,7 @@ export type RecoverReport = {
 
 /**
  * Replays a stopped replica's log in `core` and, with `force`, writes the new configuration. Idempotent.
- * `level` is the highest cluster version that this program supports.
+ * `clusterVersion` is the highest cluster version that this program supports.
  */
 export const recover = async (
   log: LogStore,

@@ -82,7 +82,7 @@ const after = (c: ConfState, change: ConfChange): ConfState => {
 const put = (w: World, change: ConfChange): void => {
   w.confState = after(w.confState, change)
   const context = Buffer.from(change.context)
-  // Mirrors `configured`, without encoding an entry.
+  // Mirrors `applyConfiguration`, without encoding an entry.
   const members =
     context.length === 0 ? [] : (JSON.parse(context.toString()) as { members: Member[] }).members
   const before: Directory = {

@@ -280,7 +280,7 @@ const transferAway = (v: ClusterView, among: readonly number[], nextAction: stri
 }
 
 /**
- * Returns the change to these voters. All other members become learners, except those in `gone`. Rejects the
+ * Returns the change to these voters. All other members become learners, except those in `removedMembers`. Rejects the
  * change if it would have no live quorum.
  */
 const change = (

@@ -21,7 +21,7 @@ export type ClusterView = {
   readonly progress: readonly Progress[]
   /** Time since each member's last frame. Members that were never heard from are absent. */
   readonly msSinceContact: ReadonlyMap<number, number>
-  /** A member that is silent for longer is considered dead. Equals the keepalive interval times `missed`. */
+  /** A member that is silent for longer is considered dead. Equals the keepalive interval times `maxMissedKeepalives`. */
   readonly deadAfterMs: number
   /**
    * Learners are promoted automatically up to this many voters. Explicit promotions are subject only to the

@@ -1,5 +1,5 @@
 // The Raft Ready loop: persist, send, apply, advance. The log, transport, state machine, core and time are
-// injected, and there are no timers. Each call to `turn` runs one iteration.
+// injected, and there are no timers. Each call to `runOnce` runs one iteration.
 //
 // A Ready is processed in this order:
 // - A leader's appends and heartbeats are sent immediately, in parallel with its own write (Raft thesis,
@@ -8,7 +8,7 @@
 // - Committed entries are applied during the write, because they do not depend on it.
 // - When the write completes, the remaining messages are sent and `advance` is called.
 //
-// A panic in the core is thrown from `turn` before anything of that Ready is written or sent.
+// A panic in the core is thrown from `runOnce` before anything of that Ready is written or sent.
 
 import type {
   ConfChange,
@@ -30,11 +30,11 @@ import type { StateMachine } from './state-machine.ts'
 import { restoreSnapshot, Snapshots } from './snapshots.ts'
 import type { Transport } from '../transport/frames/types.ts'
 
-/** Result of `turn`: there was nothing to do. */
+/** Result of `runOnce`: there was nothing to do. */
 export const IDLE = 0
-/** Result of `turn`: work was done, so call it again. */
+/** Result of `runOnce`: work was done, so call it again. */
 export const DONE = 1
-/** Result of `turn`: a write is in progress. Await `writing`, then call `finish`. */
+/** Result of `runOnce`: a write is in progress. Await `writing`, then call `finish`. */
 export const WRITING = 2
 
 export type ReplicaOptions = {
@@ -91,7 +91,7 @@ export class Replica {
   isLeader = false
   /** The snapshot being installed, or null. The state machine must not be read meanwhile. */
   installing: SnapshotRecord | null = null
-  /** The write in progress after `turn` returned `WRITING`. Rejects with LogWriteFailed. */
+  /** The write in progress after `runOnce` returned `WRITING`. Rejects with LogWriteFailed. */
   writing: Promise<void> = Promise.resolve()
   busyIterations = 0
   writes = 0
@@ -176,14 +176,14 @@ export class Replica {
     this.options.core.reportSnapshot(this.handle, to, ok)
   }
 
-  /** Returns the time at which `turn` next has work, unless input arrives first. */
+  /** Returns the time at which `runOnce` next has work, unless input arrives first. */
   nextDueMs(nowMs: number): number {
     const tick = this.lastTickMs + this.options.tickMs
     return this.isLeader ? Math.min(tick, this.options.source.nextDueMs(nowMs)) : tick
   }
 
   /**
-   * Runs one iteration. IDLE means that there is no work until `due`, a message or a new change. Throws
+   * Runs one iteration. IDLE means that there is no work until `nextDueMs`, a message or a new change. Throws
    * RaftPanic.
    */
   runOnce(nowMs: number): typeof IDLE | typeof DONE | typeof WRITING {

@@ -107,7 +107,7 @@ const restoring = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise
     address: 'r0.example:5560',
     clusterId: TO,
     memberId: 77,
-    birth: (bootstrapRecord) => ({ ...(bootstrapRecord as BootstrapRecord), clusterId: TO, idKey: NEW_KEY }),
+    convertBootstrapRecord: (bootstrapRecord) => ({ ...(bootstrapRecord as BootstrapRecord), clusterId: TO, idKey: NEW_KEY }),
     convertChunks: (chunks) =>
       reidentifySnapshot(rehashSnapshot(chunks, { level: 2, seed: 5, key: NEW_HASH_KEY }), TO, NEW_KEY),
     clusterVersion: 2,
@@ -194,7 +194,7 @@ test('an interrupted restore prevents startup and can be repeated', async () => 
     address: '',
     clusterId: TO,
     memberId: 77,
-    birth: (bootstrapRecord) => bootstrapRecord,
+    convertBootstrapRecord: (bootstrapRecord) => bootstrapRecord,
     clusterVersion: 1,
     convertChunks: () => {
       throw new Error('power cut')

@@ -121,7 +121,7 @@ export const writeBackup = async (path: string, pieces: AsyncIterable<Uint8Array
   return bytes
 }
 
-/** Verifies a whole backup file and returns its header. Throws ExportDamaged if it is corrupt. */
+/** Verifies a whole backup file and returns its header. Throws BackupDamaged if it is corrupt. */
 export const verifyBackupFile = async (pieces: AsyncIterable<Uint8Array>): Promise<BackupHeader> => {
   let header: BackupHeader | null = null
   for await (const item of itemsOf(pieces)) if (!(item instanceof Uint8Array)) header = item
@@ -217,7 +217,7 @@ export type RestoreOptions = {
 /**
  * Bootstraps a single-member cluster from a backup. It gets a new ID and new keys, so that it cannot be
  * confused with the source cluster. After a crash, the directory cannot start until the restore is repeated.
- * Throws ExportDamaged for a corrupt file, and Error if the directory is not empty.
+ * Throws BackupDamaged for a corrupt file, and Error if the directory is not empty.
  */
 export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
   const { log, name, address, clusterId, memberId } = o

@@ -157,7 +157,7 @@ export class TransferReceiver {
     }
   }
 
-  /** Returns the time at which `turn` next has work. */
+  /** Returns the time at which `runOnce` next has work. */
   nextDueMs(): number {
     return this.partial === null ? Number.POSITIVE_INFINITY : this.partial.lastActivityMs + KEEP_MS
   }

@@ -57,7 +57,7 @@ export class TransferSender {
   }
 
   /**
-   * Queues the transfer for a MsgSnap from Raft. The message is copied, and sending starts in a later `turn`.
+   * Queues the transfer for a MsgSnap from Raft. The message is copied, and sending starts in a later `runOnce`.
    */
   offer(to: number, message: Uint8Array): void {
     const copy = Uint8Array.from(message)
@@ -80,7 +80,7 @@ export class TransferSender {
     for (const s of this.schedule.startDue(nowMs)) void this.attempt(s)
   }
 
-  /** Returns the time at which `turn` next has work, or Infinity if it has none. */
+  /** Returns the time at which `runOnce` next has work, or Infinity if it has none. */
   nextDueMs(): number {
     let dueMs = this.schedule.nextDueMs()
     for (const { untilMs } of this.pins.values()) dueMs = Math.min(dueMs, untilMs)

@@ -1,8 +1,8 @@
 // Combines the sending and receiving sides of snapshot transfer for a member. The caller must call:
 // - `offer` instead of sending a MsgSnap.
 // - `stream` from `Receiver.stream`.
-// - `turn` and `due` along with its own, but not while processing a Ready.
-// - `only` after each configuration change and when leadership is lost.
+// - `runOnce` and `nextDueMs` along with its own, but not while processing a Ready.
+// - `retainOnly` after each configuration change and when leadership is lost.
 
 import type { Rejection } from '../transport/frames/frame-body.ts'
 import type { StreamBegin, StreamSink } from '../transport/frames/types.ts'

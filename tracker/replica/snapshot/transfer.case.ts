@@ -55,7 +55,7 @@ export const msgSnap = (record: SnapshotRecord, term: number): Uint8Array => {
 }
 
 /**
- * A fault applied to one part. `break` loses the part and the connection. `late` delivers the part and then
+ * A fault applied to one part. `break` loses the part and the connection. `delay` delivers the part and then
  * breaks the connection.
  */
 export type PartFault = 'ok' | 'break' | 'delay' | 'repeat' | 'corrupt' | 'swap'

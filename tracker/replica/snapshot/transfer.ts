@@ -109,7 +109,7 @@ const sealPart = (number: number, part: Buffer): Uint8Array => {
   return part
 }
 
-/** Verifies a part and returns views of its chunks. Returns `again` for a duplicate, or an error. */
+/** Verifies a part and returns views of its chunks. Returns `duplicate` for a duplicate, or an error. */
 export const openPart = (
   part: Uint8Array,
   next: number,
@@ -151,17 +151,17 @@ export type TransferStatus = {
 }
 
 /**
- * Computes percentage, rate and remaining time. `bytes` of `totalBytes` are transferred, `fresh` of them
+ * Computes percentage, rate and remaining time. `bytes` of `totalBytes` are transferred, `attemptBytes` of them
  * since `sinceMs`.
  */
 export const transferProgress = (
   bytes: number,
   totalBytes: number,
-  isNew: number,
+  attemptBytes: number,
   sinceMs: number,
   nowMs: number,
 ): Pick<TransferStatus, 'percent' | 'bytesPerSecond' | 'secondsLeft'> => {
-  const bytesPerSecond = nowMs > sinceMs && isNew > 0 ? (isNew * 1000) / (nowMs - sinceMs) : 0
+  const bytesPerSecond = nowMs > sinceMs && attemptBytes > 0 ? (attemptBytes * 1000) / (nowMs - sinceMs) : 0
   const left = Math.max(0, totalBytes - bytes)
   return {
     percent: totalBytes === 0 ? 100 : Math.min(100, (bytes * 100) / totalBytes),
@@ -179,7 +179,7 @@ export type OutgoingSnapshot = {
   attempts: number
   notBeforeMs: number
   state: 'waiting' | 'moving' | 'finishing'
-  /** Bytes that the receiver has. `fresh` of them were sent in this attempt, which started at `sinceMs`. */
+  /** Bytes that the receiver has. `attemptBytes` of them were sent in this attempt, which started at `sinceMs`. */
   bytes: number
   attemptBytes: number
   sinceMs: number
@@ -187,7 +187,7 @@ export type OutgoingSnapshot = {
 
 /**
  * Schedules outgoing transfers with a concurrency limit and backoff. The caller starts those returned by
- * `starting`, and reports to Raft after `done` or when `failed` returns true, so that no MsgSnap is reported
+ * `startDue`, and reports to Raft after `done` or when `failed` returns true, so that no MsgSnap is reported
  * twice.
  */
 export class SendSchedule {
@@ -244,7 +244,7 @@ export class SendSchedule {
     return moving >= MAX_CONCURRENT_SENDS ? Number.POSITIVE_INFINITY : dueMs
   }
 
-  /** Records progress. `fresh` is false for a part that the receiver has from an earlier attempt. */
+  /** Records progress. `isNew` is false for a part that the receiver has from an earlier attempt. */
   recordProgress(s: OutgoingSnapshot, bytes: number, isNew: boolean): void {
     s.bytes += bytes
     if (isNew) s.attemptBytes += bytes

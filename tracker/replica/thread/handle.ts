@@ -52,7 +52,7 @@ export interface ReplicaHandle {
    * still commit.
    */
   propose(entry: Uint8Array): Promise<Outcome>
-  /** Submits a publication record (see swarm/publications.ts), batched with the front ends' changes. */
+  /** Submits a publication record (see swarm/table/publications.ts), batched with the front ends' changes. */
   publish(record: Int32Array): Promise<ReplicaResponses['publish']>
   /** Takes a snapshot. Resolves with its index once it is on disk and the log is compacted. */
   snapshot(): Promise<number>
@@ -63,7 +63,7 @@ export interface ReplicaHandle {
   members(request: MembershipRequest): Promise<MembershipReply>
   /** Returns the events after number `since`, oldest first. The last 1,000 are kept. */
   events(since: number): Promise<readonly DisplayEvent[]>
-  /** Adds an audit event. With `everywhere`, it is replicated to the event logs of all members. */
+  /** Adds an audit event. With `replicate`, it is replicated to the event logs of all members. */
   note(detail: string, replicate: boolean): void
   /**
    * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns false

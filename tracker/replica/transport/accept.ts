@@ -73,7 +73,7 @@ type Accepted = {
   hello: Hello | null
   streams: IncomingStreams | null
   /**
-   * Nonce of the competing incarnation for which this connection was pinged. `aliveFor` is set to it when the
+   * Nonce of the competing incarnation for which this connection was pinged. `aliveForNonce` is set to it when the
    * pong arrives.
    */
   pingedForNonce: string
@@ -153,7 +153,7 @@ export class Acceptor {
   private open(socket: Socket, auth: ConnectionAuth): void {
     // The handshake finished after `close`, so nothing else would close this socket.
     if (this.closing) return void socket.destroy()
-    const from = socket.remoteAddress ?? 'somebody'
+    const from = socket.remoteAddress ?? 'unknown client'
     this.recordAuthenticated(socket.remoteAddress ?? '')
     const connection = new FramedConnection(socket, MAX_RESPONSE_BYTES, newCounters(), this.options.now, {
       frame: (frame) => this.receive(accepted, frame, from),
@@ -323,7 +323,7 @@ const sameIncarnation = (a: Hello, b: Hello): boolean =>
 const TRANSIENT_CODES: readonly string[] = ['superseded', 'held', 'no cluster yet']
 
 const nameOf = (hello: Hello | null): string =>
-  hello === null ? 'somebody' : `"${hello.name}" (member ${hello.from})`
+  hello === null ? 'unknown client' : `"${hello.name}" (member ${hello.from})`
 
 /** Strips the port from `host:port`. */
 const hostOf = (address = ''): string => address.replace(/:\d+$/, '')

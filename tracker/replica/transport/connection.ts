@@ -47,7 +47,7 @@ type Waiter = {
 export class FramedConnection {
   readonly socket: Socket
   counters: Counters
-  /** Time of the last received data. `passedMs` is that of the last completed write. */
+  /** Time of the last received data. `lastWriteMs` is that of the last completed write. */
   lastContactMs: number
   lastWriteMs: number
   /** Injected delay for all writes. */

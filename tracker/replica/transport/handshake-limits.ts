@@ -15,7 +15,7 @@ export type HandshakeLimits = {
   readonly timeoutMs: number
 }
 
-/** Closes an evicted connection. 'crowded' means that a limit was exceeded, and 'late' that it timed out. */
+/** Closes an evicted connection. 'limit' means that a limit was exceeded, and 'timeout' that it timed out. */
 export type EvictConnection<T> = (connection: T, reason: 'limit' | 'timeout') => void
 
 type PendingHandshake = { readonly network: string; readonly known: boolean; readonly timer: NodeJS.Timeout }

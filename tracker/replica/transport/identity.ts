@@ -1,5 +1,5 @@
 // The identity query, which the transport answers itself. All other queries go to its owner.
-// membership/probe.ts sends it.
+// membership/bootstrap/probe.ts sends it.
 
 import type { LocalIdentity } from './frames/types.ts'
 

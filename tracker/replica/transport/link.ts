@@ -80,7 +80,7 @@ export class Link {
   /** Number of the current dial attempt. Callbacks of older attempts are ignored. */
   private attempt = 0
   private failures = 0
-  /** The routes of this round of dials. `tried` is the index of the current one. */
+  /** The routes of this round of dials. `routeIndex` is the index of the current one. */
   private routes: readonly DialRoute[] = []
   private routeIndex = 0
   private failed: DialFailure | null = null

@@ -57,7 +57,7 @@ export const createListener = (o: ListenerOptions): Server => {
 }
 
 const reportRejection = ({ rejected }: ListenerOptions, from: string | undefined, message: string): void =>
-  rejected(from ?? 'somebody', { wrongKey: false, message })
+  rejected(from ?? 'unknown client', { wrongKey: false, message })
 
 const tlsServer = (o: ListenerOptions, authMethod: Exclude<PortAuth, { kind: 'plain' }>): Server => {
   // The raw socket and its TLS wrapper are different objects, so both are looked up by remote address and
@@ -133,7 +133,7 @@ const authenticateByCertificate = (o: ListenerOptions, socket: TLSSocket): Conne
   const message = verifyPeerCertificate(socket, null)
   if (message === '') return { credential: rootOf(socket), names }
   const name = names[0]?.split('.')[0] ?? ''
-  o.rejected(socket.remoteAddress ?? 'somebody', { wrongKey: false, certificate: true, message, name })
+  o.rejected(socket.remoteAddress ?? 'unknown client', { wrongKey: false, certificate: true, message, name })
   socket.on('error', () => {})
   socket.resume()
   socket.end(rejectionFrame({ code: 'certificate', message }))
@@ -151,7 +151,7 @@ const reportHandshakeError = (o: ListenerOptions, error: Error, socket: TLSSocke
   // `servername` is false or null if the client sent no SNI.
   const serverName = socket.servername as string | false | null
   const client = { identity: presentedIdentity(socket), ...(serverName ? { name: serverName } : {}) }
-  o.rejected(socket.remoteAddress ?? 'somebody', { wrongKey, message: 'wrong network key', ...client })
+  o.rejected(socket.remoteAddress ?? 'unknown client', { wrongKey, message: 'wrong network key', ...client })
 }
 
 /** Errors caused by the client disconnecting, which are not reported as rejections. */

@@ -53,7 +53,7 @@ type Sending = {
   failed: StreamFailed | null
 }
 
-/** The outgoing streams to one member. `wire` returns its bulk connection, or null while that is down. */
+/** The outgoing streams to one member. `connection` returns its bulk connection, or null while that is down. */
 export class OutgoingStreams {
   private readonly writer: FrameWriter
   private readonly member: number

@@ -82,7 +82,7 @@ export class TcpTransport implements ClusterTransport {
       admit: (hello, rival) => {
         const cut = this.connections.get(hello.from)?.fault?.cut
         if (cut === 'in' || cut === 'both')
-          return { code: 'cut by a fault on request', message: 'cut by a fault on request' }
+          return { code: 'cut by a fault on request', message: 'blocked by an injected fault' }
         const rejection = receiver.admit(hello, rival)
         if (rejection === null) this.connections.get(hello.from)?.setTlsPort(hello.tlsPort ?? 0)
         return rejection
@@ -198,7 +198,7 @@ export class TcpTransport implements ClusterTransport {
     const connection = this.connections.get(member)
     if (connection === undefined) return false
     connection.setFault(fault)
-    if (fault?.cut === 'in' || fault?.cut === 'both') this.acceptor.drop(member, 'cut by a fault on request')
+    if (fault?.cut === 'in' || fault?.cut === 'both') this.acceptor.drop(member, 'blocked by an injected fault')
     return true
   }
 

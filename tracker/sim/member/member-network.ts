@@ -1,4 +1,4 @@
-// A simulated member's network: the counterpart of replica-thread/network.ts, over simulated messages instead
+// A simulated member's network: the counterpart of replica/thread/common/network.ts, over simulated messages instead
 // of sockets. Frames use the real encoding, and connections and admission follow simplified versions of the
 // real rules. TLS is not simulated.
 
@@ -123,7 +123,7 @@ export class SimulatedNetwork {
   private id = 0
   private handler: NetworkHandler
 
-  /** `question` handles queries until there is a member. */
+  /** `query` handles queries until there is a member. */
   constructor(environment: NodeEnvironment, query: (bytes: Uint8Array) => Promise<Uint8Array>) {
     this.environment = environment
     this.corruptSection = canarySections(environment.canary)
@@ -165,7 +165,7 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Returns the members whose advertised address differs from the directory, as in replica-thread/network.ts.
+   * Returns the members whose advertised address differs from the directory, as in replica/thread/common/network.ts.
    */
   moved(): readonly AdvertisedAddress[] {
     const { directory, handler: behind } = this

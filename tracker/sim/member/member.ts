@@ -1,6 +1,6 @@
 // Runs the production member in the simulator. Bootstrap, log, Raft, apply, batching, leases, elections,
 // snapshots and membership changes are the real code. This module replaces only the thread around them (see
-// replica-thread/running.ts) with one in virtual time.
+// replica/thread/main-loop.ts) with one in virtual time.
 
 import type { ConfState, Entry } from '@skep/raft'
 import { runEventLoop, newEventLoopStats } from '../../replica/event-loop.ts'
@@ -217,7 +217,7 @@ class SimulatedMember implements Member {
     await this.end(log, member)
   }
 
-  /** Persists a rejection of this incarnation and rethrows, as in replica-thread/running.ts. */
+  /** Persists a rejection of this incarnation and rethrows, as in replica/thread/main-loop.ts. */
   private async onRejected(error: unknown, log: LogStore): Promise<never> {
     if (error instanceof IncarnationRejected) {
       this.incarnations!.markRejected(error.message)
@@ -226,7 +226,7 @@ class SimulatedMember implements Member {
     throw error
   }
 
-  /** Returns true if a graceful stop can finish, as in replica-thread/ending.ts. */
+  /** Returns true if a graceful stop can finish, as in replica/thread/shutdown.ts. */
   private canFinishShutdown(): boolean {
     const { stopping, environment } = this
     const member = this.member!

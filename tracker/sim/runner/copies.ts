@@ -169,7 +169,7 @@ export class Copies {
   }
 
   /**
-   * Starts a copy of a node's disk, at a new address or, with `takes`, at the original's. Returns null if the
+   * Starts a copy of a node's disk, at a new address or, with `takesAddress`, at the original's. Returns null if the
    * node limit is reached.
    */
   private startCopy(number: number, disk: VirtualDisk, takesAddress: boolean): SimulatedNode | null {

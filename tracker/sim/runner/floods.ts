@@ -121,7 +121,7 @@ class FloodClient implements SimulatedClient {
   }
 }
 
-/** Calls `turn` every `ms` until the returned function is called. */
+/** Calls `runOnce` every `ms` until the returned function is called. */
 const every = (clock: VirtualClock, ms: number, turn: (n: number) => void): (() => void) => {
   let ended = false
   const next = (n: number): void => {

@@ -33,7 +33,7 @@ export type Outcome = {
   readonly faults: number
   /** Number of events of each kind. */
   readonly counts: ReadonlyMap<EventKind, number>
-  /** Total simulated time. `healedMs` is the part from healing to full recovery. */
+  /** Total simulated time. `recoveryMs` is the part from healing to full recovery. */
   readonly ms: number
   readonly recoveryMs: number
 }

@@ -94,7 +94,7 @@ export class ConnectionIds {
     return good
   }
 
-  /** `hash` for an IPv4 address, unrolled like `Hashing.five` because almost every datagram needs it. */
+  /** `hash` for an IPv4 address, unrolled like `Hashing.hashFiveWords` because almost every datagram needs it. */
   // biome-ignore format: a round is four lines, for eyes that compare them
   private hash4(window: number, address: number): void {
     const fresh = window >= this.keySinceWindow

@@ -67,6 +67,7 @@ export type BootstrapRecord = {
   readonly idKey: readonly [number, number]
   readonly limits: Limits
   readonly settings: Settings
+  /** The cluster version at bootstrap. */
   readonly level: number
 }
 

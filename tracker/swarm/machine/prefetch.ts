@@ -29,7 +29,7 @@ const LINE_WORDS = 16
 // These arrays hold state for one batch only. As module constants, they exist once per thread and V8 inlines
 // their addresses.
 /**
- * Indexed by batch position: the first word of the info_hash, its hash, and the other arguments of `note`.
+ * Indexed by batch position: the first word of the info_hash, its hash, and the other arguments of `register`.
  */
 const heads = new Int32Array(BATCH_SIZE)
 const hashes = new Int32Array(BATCH_SIZE)
@@ -37,7 +37,7 @@ const addresses = new Int32Array(BATCH_SIZE)
 const kinds = new Int32Array(BATCH_SIZE)
 const marks = new Int32Array(BATCH_SIZE)
 /**
- * `noted`: the positions in this batch. `open`: those whose torrent has not been found yet. `slots`: the
+ * `registered`: the positions in this batch. `open`: those whose torrent has not been found yet. `slots`: the
  * index slot that each probes next. `records`: the record that the slot points to.
  */
 const registered = new Int32Array(BATCH_SIZE)
@@ -68,7 +68,7 @@ export class Prefetcher {
   /**
    * Registers a lookup of a peer in the swarm of the info_hash at words[at]. For IPv6, only the torrent
    * record is prefetched. `position` must be below MAX_PREFETCH_BATCH, and `word0` is as in tracker/swarm/table/change.ts. Finish
-   * the batch with `forAnswers` or `forChanges` before another instance on this thread registers anything.
+   * the batch with `forResponses` or `forChanges` before another instance on this thread registers anything.
    */
   register(position: number, words: Int32Array, at: number, address: number, word0: number, mark: number): void {
     const n = this.count++
@@ -82,7 +82,7 @@ export class Prefetcher {
 
   /**
    * Prefetches for building responses. Each `mark` is the random number that selects the peers
-   * (`Windows.lot`).
+   * (`PeerSelector.nextRandom`).
    */
   forResponses(): void {
     this.peers(this.torrents(), false)
@@ -95,7 +95,7 @@ export class Prefetcher {
     this.tags(n)
   }
 
-  /** Fills in `guesses` and returns the number of registered lookups. */
+  /** Fills in `torrentHints` and returns the number of registered lookups. */
   private torrents(): number {
     const { count } = this
     this.count = 0

@@ -18,7 +18,7 @@ const SWEEP_ROUND_MS = 60_000
 /**
  * Fraction of the normal lifetime for a torrent's only peer when the table is nearly full. That still
  * tolerates an announce that is late by a quarter of the maximum interval. Applies from cluster version
- * SOLE_PEER_FROM.
+ * SOLE_PEER_MIN_VERSION.
  */
 const SOLE_PEER_LIFETIME = 0.625
 const SOLE_PEER_MIN_VERSION = 2
@@ -56,7 +56,7 @@ export const lifetimeBucketsOf = ({ control }: Store): number =>
   Math.ceil((2 * control[C_SETTINGS + 1]! * 1000) / BUCKET_MS)
 
 /**
- * Sweeps one torrent and returns the number of removed peers. `soleLife` is the lifetime of a swarm's only
+ * Sweeps one torrent and returns the number of removed peers. `soleLifetime` is the lifetime of a swarm's only
  * peer, which can be shorter because no other peer needs it.
  */
 function sweepTorrent(table: Table, k: number, normalLifetime: number, soleLifetime: number): number {

@@ -1,6 +1,6 @@
 // Tracks which replica owns the connection of a WebSocket peer. A browser has no address, and its socket ends
 // with the replica process that holds it. Each member incarnation with such peers therefore gets an owner
-// slot (a "home"), and each peer has one bit per owner. An owner ends when a later incarnation of the member
+// slot, and each peer has one bit per owner. An owner ends when a later incarnation of the member
 // commits a batch, when the member is removed, or after OWNER_TIMEOUT_MS without a batch. Nothing is then
 // routed to it, and the sweep removes the peers that have no other owner. If all slots are taken, new peers
 // are rejected as in a full table.

@@ -434,7 +434,7 @@ export class Table {
     if (kind !== PUBLIC) this.store.torrents[k + T_FLAGS]! |= HAS_PRIVATE
   }
 
-  /** Takes the swarm's seqlock for writing. Readers discard what they read until `leaveSection`. */
+  /** Takes the swarm's seqlock for writing. Readers discard what they read until `endWrite`. */
   beginWrite(k: number): void {
     const s = this.store
     if (s.cow.active) {

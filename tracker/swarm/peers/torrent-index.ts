@@ -125,9 +125,9 @@ function closeGap(store: Store, gap: number): void {
 
 /**
  * Builds a new index after the hash function has changed. Returns a function that installs it and runs
- * `meanwhile`, both under the index seqlock.
+ * `whileLocked`, both under the index seqlock.
  */
-export function rehashIndex(store: Store): (temporary: () => void) => void {
+export function rehashIndex(store: Store): (whileLocked: () => void) => void {
   const c = store.control
   const base = 2 ** c[C_INDEX_LEVEL]!
   const fresh = new Int32Array(base)
@@ -146,7 +146,7 @@ export function rehashIndex(store: Store): (temporary: () => void) => void {
     store.index.set(fresh, base)
     c[C_INDEX_OLD] = 0
     c[C_INDEX_CURSOR] = 0
-    temporary()
+    whileLocked()
     Atomics.add(c, C_INDEX_SEQUENCE, 1)
   }
 }

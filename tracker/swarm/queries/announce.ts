@@ -32,7 +32,7 @@ const { T_COMPLETED, T_FLAGS, T_LEECHERS, T_SEEDERS, T_SEQUENCE } = layout
 
 /** The announce needs no update. */
 export const NONE = 0
-/** The announce only refreshes the peer. Respond, and put `touch` into the refresh ring. */
+/** The announce only refreshes the peer. Respond, and put `refreshWord` into the refresh ring. */
 export const REFRESH = 1
 /**
  * The announce is, or may be, a join, move, completion or leave. It must be committed before the response.
@@ -56,7 +56,7 @@ export class Announcer {
   /** Number of IPv4 and IPv6 peers in the last response. */
   count4 = 0
   count6 = 0
-  /** Set by `answer`: true if the client is in the swarm, false if the state machine did not store it. */
+  /** Set by `buildResponse`: true if the client is in the swarm, false if the state machine did not store it. */
   isKnown = false
   /** After REFRESH, the word to put into the refresh ring. */
   refreshWord = 0
@@ -252,7 +252,7 @@ export class Announcer {
   }
 
   /**
-   * The client's slot in the swarm, or -1. `meOther` is true if the slot is in the set of the opposite state
+   * The client's slot in the swarm, or -1. `ownSlotInOtherSet` is true if the slot is in the set of the opposite state
    * (seeder or leecher).
    */
   protected ownSlot = -1

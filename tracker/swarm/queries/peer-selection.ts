@@ -19,8 +19,8 @@ const MAX_LEAVES = 256
 
 export class PeerSelector {
   /**
-   * The requesting client. `seeder` is its state, `me` is its unit in the family being written (-1 for none),
-   * and `meOther` is true if it is stored in the opposite state.
+   * The requesting client. `seeder` is its state, `ownSlot` is its unit in the family being written (-1 for none),
+   * and `ownSlotInOtherSet` is true if it is stored in the opposite state.
    */
   seeder = false
   ownSlot = -1
@@ -164,7 +164,7 @@ export class PeerSelector {
     return (d >> 1) + 3
   }
 
-  /** Like `run4`, but for either family and with a check of each peer. */
+  /** Like `copyRun4`, but for either family and with a check of each peer. */
   private copyRun(f: Family, first: number, n: number, start: number, count: number, o: number): number {
     const { out } = this
     const u = f.units

@@ -109,13 +109,13 @@ function entriesAfter(store: Store, list: AccessList, operation: AccessOperation
 }
 
 /**
- * Rebuilds the table after the hash function has changed. `meanwhile` runs inside the same seqlock section
+ * Rebuilds the table after the hash function has changed. `whileLocked` runs inside the same seqlock section
  * and activates the new function.
  */
-export function rehashAccessTable(store: Store, temporary: () => void): void {
+export function rehashAccessTable(store: Store, whileLocked: () => void): void {
   Atomics.add(store.control, SEQUENCE, 1)
   if (store.control[TAKEN] !== 0) rebuild(store, 0)
-  temporary()
+  whileLocked()
   Atomics.add(store.control, SEQUENCE, 1)
 }
 

@@ -1,4 +1,4 @@
-// The cluster version (`level` in flags and APIs) selects the rules by which the state machine applies the
+// The cluster version (`level` in stored JSON) selects the rules by which the state machine applies the
 // log. It is replicated, never decreases, and is raised only once all members support the next one
 // (docs/decisions/0009-levels.md). Members that run different releases therefore build identical tables from
 // the same log.
@@ -16,9 +16,9 @@ export const MAX_CLUSTER_VERSION = 4
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {
   override readonly name = 'ClusterVersionUnsupported'
-  constructor(level: number) {
+  constructor(clusterVersion: number) {
     super(
-      `the cluster version is ${level}, but this release supports cluster versions up to ${MAX_CLUSTER_VERSION}: ` +
+      `the cluster version is ${clusterVersion}, but this release supports cluster versions up to ${MAX_CLUSTER_VERSION}: ` +
         'install a release at least as new as that of the other replicas',
     )
   }

@@ -5,7 +5,7 @@
 export const BLOCK = 65536
 
 export class CopyOnWrite {
-  /** True while a snapshot is being read. Writers call `before` only then. */
+  /** True while a snapshot is being read. Writers call `beforeWrite` only then. */
   active = false
   private readonly buffers: readonly Uint8Array[]
   /** One flag per block: 1 if it has already been read or copied. */

@@ -241,7 +241,7 @@ export type StoreBuffers = {
   readonly previousCounts: SharedArrayBuffer
 }
 
-/** Word offsets in `before`. */
+/** Word offsets in `previousCounts`. */
 export const B_SEEDERS = 0
 export const B_LEECHERS = 1
 export const B_COMPLETED = 2

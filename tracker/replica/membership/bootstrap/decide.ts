@@ -297,7 +297,7 @@ export class IdentityTooNew extends Error {
 export const encodeIdentity = (identity: Identity): Uint8Array => Buffer.from(JSON.stringify(identity))
 
 /**
- * Decodes an identity. Throws IdentityTooNew if its version is above `level`, the highest that this program
+ * Decodes an identity. Throws IdentityTooNew if its version is above `clusterVersion`, the highest that this program
  * supports.
  */
 export const decodeIdentity = (bytes: Uint8Array, clusterVersion: number): Identity => {

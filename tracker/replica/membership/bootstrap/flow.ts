@@ -58,7 +58,7 @@ export type BootstrapOptions = {
   readonly randomWord: () => number
   /** The highest cluster version that this replica supports. */
   readonly maxClusterVersion: number
-  /** Creates the state machine's bootstrap record for a new cluster at version `level`. */
+  /** Creates the state machine's bootstrap record for a new cluster at version `clusterVersion`. */
   readonly createBootstrapRecord: (clusterId: string, clusterVersion: number) => unknown
   /**
    * Returns the reason why this replica cannot run a cluster with this bootstrap record, such as too little
@@ -96,7 +96,7 @@ export class Bootstrap {
   private identity: Identity | null
   private lastStatus = ''
   private stopped = false
-  /** True if a crash interrupted `load`, which must be repeated. */
+  /** True if a crash interrupted `restore`, which must be repeated. */
   private readonly restoreInterrupted: boolean
   /**
    * Serializes identity writes, because another replica's record may arrive while this one creates its own.
@@ -150,7 +150,7 @@ export class Bootstrap {
   }
 
   /**
-   * Skips `--restore-from`, because an existing cluster will supply the state. Fails if an earlier load was
+   * Skips `--restore-from`, because an existing cluster will supply the state. Fails if an earlier restore was
    * interrupted.
    */
   private skipRestore({ file }: RestoreStep): void {
@@ -167,7 +167,7 @@ export class Bootstrap {
   }
 
   /**
-   * Handles requests for `Receiver.question` until `run` ends. The membership controller handles them
+   * Handles requests for `Receiver.onQuery` until `run` ends. The membership controller handles them
    * afterwards.
    */
   async handleQuery(bytes: Uint8Array): Promise<Uint8Array> {

@@ -5,6 +5,7 @@
 import type { Member } from '../../directory/directory.ts'
 import type { ClusterProposal } from './decide.ts'
 
+/** A request. `ask` is its type. The keys and types are part of the protocol between releases. */
 export type MembershipQuery =
   /** Asks for the replica's identity and bootstrap state. */
   | { readonly ask: 'who' }
@@ -30,6 +31,7 @@ export type MembershipQuery =
   /** Asks to remove the sender permanently. Idempotent. */
   | { readonly ask: 'leave'; readonly clusterId: string; readonly id: number }
 
+/** A response. `is` is its type, and `sentence` is a human-readable message. */
 export type MembershipResponse =
   | {
       readonly is: 'empty'

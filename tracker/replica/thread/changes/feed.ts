@@ -1,5 +1,5 @@
 // Connects the front ends' ring buffers to the member. Drains each producer's changes and refreshes
-// (`touches`) into a batch section when the member asks for one, and reports the outcome of the changes back
+// into a batch section when the member asks for one, and reports the outcome of the changes back
 // to each producer.
 //
 // Every commit has a fixed cost, so a batch is delayed until `lingerMs` after the previous one, unless many
@@ -31,7 +31,7 @@ const MARK_RESOLUTION_MS = 50
 
 type Part = { readonly producer: number; readonly first: number; readonly count: number }
 /**
- * A batch that was handed to the member and awaits commit. `told` is true once its producers have received
+ * A batch that was handed to the member and awaits commit. `reported` is true once its producers have received
  * their final outcome.
  */
 export type PendingRingBatch = {
@@ -80,7 +80,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   private lastMs = Number.NEGATIVE_INFINITY
   private refreshDueMs = Number.POSITIVE_INFINITY
   /**
-   * Number of committed batches that contained changes. `answeredMs` sums the latency of each one's oldest
+   * Number of committed batches that contained changes. `commitLatencySumMs` sums the latency of each one's oldest
    * change.
    */
   committedBatches = 0
@@ -189,7 +189,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 
   /**
-   * Called when the state machine has applied one producer's part of a batch. The next `tell` publishes the
+   * Called when the state machine has applied one producer's part of a batch. The next `publishOutcomes` publishes the
    * outcome.
    */
   onPartApplied(member: number, incarnation: number, producer: number, first: number, count: number): void {

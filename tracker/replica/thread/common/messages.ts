@@ -89,7 +89,7 @@ export type ClusterOptions = {
   /** Number of missed keepalives (heartbeats) after which the leader is considered dead. */
   readonly maxMissedKeepalives: number
   /**
-   * Learners are promoted automatically up to this many voters. If `promotes` is false, they are promoted
+   * Learners are promoted automatically up to this many voters. If `autoPromote` is false, they are promoted
    * only on request.
    */
   readonly maxVoters: number
@@ -163,7 +163,7 @@ export type ReplicaStatus = {
   readonly leader: number
   readonly members: readonly MemberStatus[]
   /**
-   * The cluster version (see swarm/level.ts). `raise` is the version to upgrade to now, or 0 with an optional
+   * The cluster version (see swarm/table/cluster-version.ts). `versionUpgrade` is the version to upgrade to now, or 0 with an optional
    * reason.
    */
   readonly clusterVersion: number
@@ -219,7 +219,7 @@ export type ReplicaStatus = {
   readonly syncs: number
   readonly syncMs: Histogram
   /**
-   * Number of committed batches that contained changes. `answeredMs` sums the latency of each one's oldest
+   * Number of committed batches that contained changes. `commitLatencySumMs` sums the latency of each one's oldest
    * change.
    */
   readonly committedBatches: number
@@ -287,7 +287,7 @@ export type ReplicaCommandBody =
   | { readonly kind: 'status' }
   | { readonly kind: 'snapshot' }
   | { readonly kind: 'propose'; readonly entry: Uint8Array }
-  /** A publication record (see swarm/publications.ts). */
+  /** A publication record (see swarm/table/publications.ts). */
   | { readonly kind: 'publish'; readonly record: Int32Array }
   | { readonly kind: 'members'; readonly request: MembershipRequest }
   | { readonly kind: 'events'; readonly since: number }

@@ -83,8 +83,8 @@ export class Network {
   readonly transport: TcpTransport
 
   /**
-   * `security` and `introducers` (`--peers-file`) are consulted on each use, so that updates take effect.
-   * `question` handles queries until there is a member.
+   * `security` and `seedAddresses` (`--peers-file`) are consulted on each use, so that updates take effect.
+   * `query` handles queries until there is a member.
    */
   constructor(
     options: ClusterOptions,

@@ -116,7 +116,7 @@ export class MemberReports {
     this.options = options
   }
 
-  /** Sends a report to all other members if one is due, or if `atOnce` is set. */
+  /** Sends a report to all other members if one is due, or if `immediately` is set. */
   send(nowMs: number, immediately = false): void {
     if (!immediately && nowMs < this.lastSentMs + REPORT_INTERVAL_MS) return
     this.lastSentMs = nowMs

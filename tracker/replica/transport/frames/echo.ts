@@ -1,7 +1,7 @@
-// The times that frames carry: which of another member's times we echo, and which of ours came back
-// (docs/concepts/consistency.md, "Lease"). Pure. Refuses: to count what proves nothing. A follower echoes its
-// leader's time only for frames that restarted its election timer, because the leader's lease rests on that
-// timer; a vote restarts it too, but whoever has only voted may vote again.
+// Tracks which timestamps to echo to each member, and which of this member's timestamps were echoed
+// (docs/concepts/consistency.md, "Lease"). A follower echoes only appends and heartbeats, which restart its
+// election timer, because the leader's lease depends on that timer. Granting a vote restarts the timer too,
+// but does not count, because the member may still vote in a later term.
 
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { type Frame, RAFT } from './frame.ts'
@@ -32,7 +32,7 @@ export class Echoes {
   }
 
   /**
-   * Records a frame's timestamps. For a Raft message, first step it and call `enter`. `leads` is true if this
+   * Records a frame's timestamps. For a Raft message, first step it and call `setTerm`. `isLeader` is true if this
    * member is the leader, which echoes any frame of its term. A follower echoes only appends and heartbeats.
    */
   recordFrame(frame: Frame, isLeader: boolean): void {

@@ -119,7 +119,7 @@ export const decodeStreamAck = (body: Uint8Array): StreamAck | null => {
   return { stream: view.getUint32(0, true), status, chunk: view.getUint32(8, true), message }
 }
 
-/** Describes one incarnation of a replica (see membership/lives.ts). */
+/** Describes one incarnation of a replica (see directory/incarnations.ts). */
 export type IncarnationInfo = {
   /** A random value that is unique to this start, even among copies of a data directory. */
   readonly nonce: string
@@ -153,6 +153,7 @@ export type Hello = {
   /** The sender's certificate-only port (see tracker/replica/transport/auth/security.ts), if it has one. */
   readonly tlsPort?: number
   readonly channel: number
+  /** The highest cluster version that the sender supports. */
   readonly level: number
   /**
    * The sender's incarnation. With `dial`, its count of dials on this channel, it identifies the newest
@@ -185,6 +186,10 @@ export type Rejection = {
   /** True if the incarnation is rejected permanently and must not retry. */
   readonly final?: boolean
 }
+/**
+ * The codes are part of the protocol. 'older life' is a stale copy of a data directory, 'doubled' a duplicate
+ * of a running member, and 'held' a possible duplicate whose original is still being checked.
+ */
 export type RejectionCode = (typeof REJECTION_CODES)[number]
 const REJECTION_CODES = [
   'wrong cluster',
@@ -209,7 +214,7 @@ const MAX_MESSAGE_LENGTH = 1000
 export const encodeRejection = ({ message, ...rest }: Rejection): Uint8Array =>
   json({ ...rest, sentence: message.slice(0, MAX_MESSAGE_LENGTH) })
 
-/** Encodes a complete REFUSED frame, for a peer that is rejected before it has identified itself. */
+/** Encodes a complete REJECTED frame, for a peer that is rejected before it has identified itself. */
 export const rejectionFrame = (rejection: Rejection): Uint8Array => {
   const body = encodeRejection(rejection)
   const bytes = new Uint8Array(HEADER_BYTES + body.length)

@@ -22,7 +22,7 @@ export class FrameDecoder {
   private at = 0
   /** True if a frame was read in place, so that a view of the current piece may exist. */
   private pieceInUse = false
-  /** Reassembly buffer. It holds `held` of the `need` bytes that are required. */
+  /** Reassembly buffer. It holds `heldBytes` of the `neededBytes` bytes that are required. */
   private reassembly = new Uint8Array(INITIAL_BYTES)
   private heldBytes = 0
   private neededBytes = HEADER_BYTES

@@ -39,18 +39,18 @@ export const STREAM_CHUNK = 6
 export const STREAM_END = 7
 /** The stream receiver's response: resume position, rejection or completion. */
 export const STREAM_ACK = 8
-/** The first frame of a connection. The response is WELCOME or REFUSED. */
+/** The first frame of a connection. The response is WELCOME or REJECTED. */
 export const HELLO = 9
 export const WELCOME = 10
 export const REJECTED = 11
 /** Liveness check. The PONG is sent on the same connection. */
 export const PING = 12
 export const PONG = 13
-/** A one-shot query from a non-member. The response is ANSWER. */
+/** A one-shot query from a non-member. The response is RESPONSE. */
 export const QUERY = 14
 export const RESPONSE = 15
 /**
- * A message from one member's front end to another's. Cluster versions below RELAYS_FROM do not support it.
+ * A message from one member's front end to another's. Cluster versions below RELAY_MIN_VERSION do not support it.
  */
 export const RELAY = 16
 const LAST_KIND = RELAY
@@ -71,9 +71,9 @@ export type Stamp = {
   isLeader: boolean
   /** True if the sender's disk writes fail. If a majority reports this, the leader rejects changes. */
   diskFailing: boolean
-  /** Time since the leader's lease was last confirmed, or Infinity if it has none. Valid only if `leads`. */
+  /** Time since the leader's lease was last confirmed, or Infinity if it has none. Valid only if `isLeader`. */
   leaseAgeMs: number
-  /** The leader's commit index, not capped at the recipient's match index. Valid only if `leads`. */
+  /** The leader's commit index, not capped at the recipient's match index. Valid only if `isLeader`. */
   commit: number
   /** `sentUs` of the newest frame processed from the recipient in this term, or -1 if there is none. */
   echoUs: number

@@ -215,7 +215,7 @@ export interface ClusterTransport extends Transport {
   /** Sends a numbered batch to the current leader. Returns false if it was not sent and must be retried. */
   sendBatch(group: number, to: number, incarnation: number, number: number, section: Uint8Array): boolean
   /**
-   * Sends the leader's verdict on a batch from `to` (NOTICE_REFUSED or NOTICE_TAKEN). It can be lost if the
+   * Sends the leader's verdict on a batch from `to` (NOTICE_REJECTED or NOTICE_ACCEPTED). It can be lost if the
    * connection fails.
    */
   sendNotice(group: number, to: number, incarnation: number, number: number, verdict: number): void
