@@ -52,7 +52,7 @@ export type ConnectionOwner = {
    * Signals that requests were processed, so that the server waits for their outcomes and ends the iteration.
    */
   scheduleFlush(): void
-  /** Schedules a call of `turn` in the next iteration. */
+  /** Schedules a call of `runTimeSlice` in the next iteration. */
   defer(task: Schedulable): void
   /**
    * Adjusts the total of bytes buffered for clients by `bytes`, which may be negative. Returns false if the

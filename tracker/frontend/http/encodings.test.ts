@@ -88,8 +88,11 @@ type Message = Counts & {
 }
 const countsOf = ({ seeders, leechers, completed }: Counts) => `${seeders} ${leechers} ${completed}`
 const resultOf = (message: Message): Result => ({
-  ...{ counts: countsOf(message), peers: sorted(message.peers), externalAddress: message.externalAddress },
-  ...{ interval: message.intervalSeconds, min: message.minIntervalSeconds },
+  counts: countsOf(message),
+  peers: sorted(message.peers),
+  externalAddress: message.externalAddress,
+  interval: message.intervalSeconds,
+  min: message.minIntervalSeconds,
 })
 
 const byJson = (): Encoding => {

@@ -329,7 +329,7 @@ export class Http1Connection implements Responder, ConnectionSource {
   }
 
   /** Called when the connection's next time slice starts. */
-  turn(): void {
+  runTimeSlice(): void {
     if (this.disconnected) return
     if (!this.owner.budget.hasRoomFor(this.quota)) {
       this.owner.defer(this)

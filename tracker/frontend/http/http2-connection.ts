@@ -144,11 +144,11 @@ export class Http2Connection {
     if (exchange.complete) return
     exchange.complete = true
     this.waiting.push(exchange)
-    if (!this.queued) this.turn()
+    if (!this.queued) this.runTimeSlice()
   }
 
   /** Serves as many waiting requests as the current time slice allows. */
-  turn(): void {
+  runTimeSlice(): void {
     this.queued = false
     const { owner, quota } = this
     while (this.waiting.length > 0) {

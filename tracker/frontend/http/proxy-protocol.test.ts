@@ -36,12 +36,17 @@ test('parses v1 and v2 headers and reports every prefix of them as partial', () 
   assert.equal(read('\r\nGET'), 'none: \r\nGET')
 })
 
-test('reports malformed headers as broken instead of treating them as a request', () => {
+test('reports malformed headers instead of treating them as a request', () => {
   const broken = [
-    ...['PROXY TCP4 invalid 203.0.113.5 1 2\r\n', 'PROXY\n', 'PROXY \n', `PROXY ${'x'.repeat(120)}`],
+    'PROXY TCP4 invalid 203.0.113.5 1 2\r\n',
+    'PROXY\n',
+    'PROXY \n',
+    `PROXY ${'x'.repeat(120)}`,
     // A datagram header, an unknown command, an excessive length, and a length too short for the addresses.
-    ...[v2('21 12 000c c0000201 cb007105 1ae1 15b4'), v2('22 11 000c c0000201 cb007105 1ae1 15b4')],
-    ...[v2('21 11 ffff'), v2('21 11 0004 c0000201')],
+    v2('21 12 000c c0000201 cb007105 1ae1 15b4'),
+    v2('22 11 000c c0000201 cb007105 1ae1 15b4'),
+    v2('21 11 ffff'),
+    v2('21 11 0004 c0000201'),
   ]
   for (const text of broken) assert.notEqual(read(text).split(':')[0], '192.0.2.1', text)
   assert.deepEqual(

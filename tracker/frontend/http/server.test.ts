@@ -307,7 +307,7 @@ test('on shutdown, completes pending requests and rejects new ones', async (t) =
 
 test('the error for a port in use names the port and --http-port', async () => {
   await assert.rejects(setUp(null, { port: shared.port }), {
-    name: 'HttpOpenError',
+    name: 'ListenError',
     code: 'EADDRINUSE',
     message: new RegExp(`${shared.port}.*--http-port`),
   })

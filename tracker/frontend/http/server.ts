@@ -463,7 +463,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       const queue = this.queue
       this.queue = []
       let next = 0
-      while (next < queue.length && this.budget.hasRoom) queue[next++]!.turn()
+      while (next < queue.length && this.budget.hasRoom) queue[next++]!.runTimeSlice()
       this.queue = queue.slice(next).concat(this.queue)
       this.scheduleFlush()
     }

@@ -19,7 +19,7 @@ const certificateAuthority = createCertificateAuthority('Test', 2)
 const ca = certificateAuthority.pair.cert
 const issue = (name: string): Certificate => {
   const pem = certificateAuthority.issue({ names: [name, '127.0.0.1'], days: 1 })
-  return { ...{ pem, names: '', validFrom: 0, expiresAt: 0 }, context: createSecureContext(pem) }
+  return { pem, names: '', validFrom: 0, expiresAt: 0, context: createSecureContext(pem) }
 }
 
 /** Starts a front end with TLS. The returned `use` replaces the certificate. */

@@ -77,6 +77,6 @@ test('WebSockets from one address share its time slice and do not affect other a
   const [one, same, other] = shares
   while (one!.hasRoom()) one!.use(60_000, 1000)
   assert.deepEqual([same!.hasRoom(), other!.hasRoom()], [false, true])
-  await new Promise<void>((resolve) => same!.defer({ turn: resolve }))
+  await new Promise<void>((resolve) => same!.defer({ runTimeSlice: resolve }))
   assert(one!.hasRoom())
 })

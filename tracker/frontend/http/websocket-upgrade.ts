@@ -8,7 +8,7 @@ import type { AddressQuota, Schedulable } from './common/scheduling.ts'
 import { matchRelayRoute, matchTrackerRoute } from './routes.ts'
 
 /**
- * A WebSocket's access to its address's work budget per event loop iteration. `use` charges `unitsOf` the
+ * A WebSocket's access to its address's work budget per event loop iteration. `use` charges `workUnitsOf` the
  * request and response bytes.
  */
 export type WebSocketShare = {

@@ -2,6 +2,7 @@
 // front end supplies the token verification.
 
 import { Code, ConnectError } from '@connectrpc/connect'
+import type { Settings } from '../../swarm/table/settings.ts'
 
 /**
  * What a call's token permits. `anonymous`: no token. `read`: listing swarms. `write`: also publishing and
@@ -33,7 +34,7 @@ function assertValidToken(permission: RpcPermission): void {
 }
 
 /** Throws a ConnectError if the cluster's `publish` setting does not allow this caller. */
-export function assertMayPublish(permission: RpcPermission, publish: 'anyone' | 'token' | 'nobody'): void {
+export function assertMayPublish(permission: RpcPermission, publish: Settings['publish']): void {
   assertValidToken(permission)
   if (publish === 'nobody')
     throw new ConnectError('publishing is disabled by the cluster setting publish', Code.PermissionDenied)

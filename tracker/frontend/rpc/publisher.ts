@@ -115,8 +115,11 @@ export class Publisher {
     const { seeders, leechers, completed, intervalSeconds, externalAddress } = announced
     const counts = { seeders: seeders!, leechers: leechers!, completed: completed! }
     return {
-      ...{ publication: publicationMessage(publication, this.options.store.timeMs), known, ...counts },
-      ...{ intervalSeconds: intervalSeconds!, externalAddress: externalAddress! },
+      publication: publicationMessage(publication, this.options.store.timeMs),
+      known,
+      ...counts,
+      intervalSeconds: intervalSeconds!,
+      externalAddress: externalAddress!,
     }
   }
 }

@@ -1,7 +1,6 @@
 // Runs RPCs through ConnectRPC, from request bytes to response bytes, for the gRPC, gRPC-Web and Connect
 // protocols over any HTTP version. Rejects requests that violate the schema, and unknown fields in JSON. The
-// handlers are in tracker-service.ts, and sockets are in tracker/frontend/http/http1-connection.ts and
-// tracker/frontend/http/http2-connection.ts.
+// handlers are in tracker-service.ts.
 
 import { type DescMessage, fromBinary, type Message } from '@bufbuild/protobuf'
 // biome-ignore lint/style/noRestrictedImports: this file wraps the package

@@ -1,7 +1,6 @@
 // Implements the Tracker gRPC/Connect service for the HTTP front end. Announces, scrapes and publications
 // follow the same rules as on the other transports. Swarm listings are authorized here and delegated to
-// another thread. Protocol handling is in service.ts, and sockets are in
-// tracker/frontend/http/http1-connection.ts and tracker/frontend/http/http2-connection.ts.
+// another thread. Protocol handling is in service.ts.
 
 import { ConnectError, createContextKey, createContextValues, type HandlerContext } from '@connectrpc/connect'
 import { KEY_HEADER, NONCE_HEADER, SIGNATURE_HEADER, TIME_HEADER } from '@skep/wire/crypto/signing.ts'

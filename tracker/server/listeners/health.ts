@@ -16,7 +16,7 @@ const withoutHealthPort = (warning: string): OpenHealth => ({
   warnings: [`${warning}; probes are served only on --http-port`],
 })
 
-/** Starts the health listener. Rejects with HttpOpenError if an explicit `--health-port` cannot be bound. */
+/** Starts the health listener. Rejects with ListenError if an explicit `--health-port` cannot be bound. */
 export async function openHealth(
   config: TrackerConfig,
   sources: ReadonlyMap<ConfigKey, Source>,

@@ -27,7 +27,7 @@ export type StartupServerOptions = {
 }
 
 /**
- * Schedules the temporary server. `failed` rejects with HttpOpenError if the port cannot be bound, and never
+ * Schedules the temporary server. `failed` rejects with ListenError if the port cannot be bound, and never
  * resolves.
  */
 export function openStartupServer(

@@ -30,7 +30,7 @@ export type MemberStartupOptions = {
 
 /**
  * Resolves once the replica is a member. `httpPort` is the port to listen on, which differs from the
- * configured one if that was 0. Rejects with ReplicaFailed or HttpOpenError.
+ * configured one if that was 0. Rejects with ReplicaFailed or ListenError.
  */
 export async function openMember(
   options: MemberStartupOptions,

@@ -75,7 +75,7 @@ export async function enterStandby<T>(
   }
 }
 
-/** Starts the standby HTTP server. Rejects with HttpOpenError. */
+/** Starts the standby HTTP server. Rejects with ListenError. */
 async function openStandbyHttp(
   { controlListener, tls }: BaseServices,
   { setup, version, log }: RunOptions,

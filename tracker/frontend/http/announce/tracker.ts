@@ -3,7 +3,11 @@
 // While there is no read lease, all requests wait in a bounded queue. This module has no sockets or timers;
 // the server calls `drain` and `sweep`.
 
-import { type RateLimiter, createRateLimiter, RATE_LIMITED_INTERVAL_SECONDS } from '../../../ratelimit/rate-limiter.ts'
+import {
+  createRateLimiter,
+  RATE_LIMITED_INTERVAL_SECONDS,
+  type RateLimiter,
+} from '../../../ratelimit/rate-limiter.ts'
 import { DENIED as DENIED_NETWORK, RATE_LIMITED, SERVED, TopTalkers } from '../../../ratelimit/top-talkers.ts'
 import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
 import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
@@ -27,7 +31,15 @@ import type { FailureKind, RequestCodec } from './codec.ts'
 import { IntervalJitter } from './interval-jitter.ts'
 import type { PendingHttpChange, Responder } from './pending-request.ts'
 import { AnnounceQuery, NO_FULL_SCRAPE, type QueryError, ScrapeQuery } from './query.ts'
-import { type Counts, OK, UNAVAILABLE, compactResponse, dictionaryResponse, failureResponse, scrapeResponse } from './responses.ts'
+import {
+  type Counts,
+  compactResponse,
+  dictionaryResponse,
+  failureResponse,
+  OK,
+  scrapeResponse,
+  UNAVAILABLE,
+} from './responses.ts'
 import { allFiles, countsOf, filesOf } from './scrape.ts'
 
 /** Minimum `interval` in a permanent failure response, in seconds. */
@@ -136,7 +148,7 @@ export class HttpTracker {
 
   /**
    * Handles one request, whose query is text[from..end). Returns true if the response is ready in `status`
-   * and `body`, and false if `waiter` will get it later. The client address is null if a trusted proxy did
+   * and `body`, and false if `responder` will get it later. The client address is null if a trusted proxy did
    * not report it.
    */
   request(
@@ -514,7 +526,9 @@ export class HttpTracker {
     return true
   }
 
-  /** For now: clients come back soonest after a status that is no success (docs/reference/http.md). */
+  /**
+   * Sets a temporary failure response. Clients retry soonest after an HTTP error (docs/reference/http.md).
+   */
   private unavailable(reason: string, cause: FailureKind = 'unavailable'): boolean {
     this.codec?.onFailed(cause, reason)
     this.status = UNAVAILABLE

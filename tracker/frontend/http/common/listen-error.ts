@@ -3,7 +3,7 @@
 
 /** `code` is the errno name, such as EADDRINUSE. */
 export class ListenError extends Error {
-  override name = 'HttpOpenError'
+  override name = 'ListenError'
   readonly code: string
 
   constructor(code: string, host: string, port: number, flag: 'http-port' | 'health-port' = 'http-port') {

@@ -1,4 +1,4 @@
-// Fair scheduling for the HTTP port. It limits the work per event loop iteration ("turn"), in total and per
+// Fair scheduling for the HTTP port. It limits the work per event loop iteration, in total and per
 // address, and the connections per address. This keeps probes, the control API and other clients responsive
 // whatever one client sends. Work is measured in units rather than time: one small request is one unit.
 
@@ -32,17 +32,17 @@ export class AddressQuota {
   readonly maxConnections: number
   private readonly units: number
   private used = 0
-  private turn = -1
+  private iteration = -1
 
   constructor(maxConnections: number, units: number) {
     this.maxConnections = maxConnections
     this.units = units
   }
 
-  /** Returns the units left in iteration number `turn`. */
+  /** Returns the units left in iteration number `iteration`. */
   unitsLeft(iteration: number): number {
-    if (this.turn !== iteration) {
-      this.turn = iteration
+    if (this.iteration !== iteration) {
+      this.iteration = iteration
       this.used = 0
     }
     return this.units - this.used
@@ -64,15 +64,15 @@ export type ConnectionSource = {
 }
 
 /** Something that can be scheduled for the next event loop iteration. */
-export type Schedulable = { turn(): void }
+export type Schedulable = { runTimeSlice(): void }
 
 export class IterationBudget {
-  private turn = 0
+  private iteration = 0
   private used = 0
 
   /** Starts a new iteration. */
   next(): void {
-    this.turn = (this.turn + 1) | 0
+    this.iteration = (this.iteration + 1) | 0
     this.used = 0
   }
 
@@ -83,7 +83,7 @@ export class IterationBudget {
 
   /** True if neither the total budget nor the address's budget is used up. */
   hasRoomFor(quota: AddressQuota): boolean {
-    return this.used < ITERATION_UNITS && quota.unitsLeft(this.turn) > 0
+    return this.used < ITERATION_UNITS && quota.unitsLeft(this.iteration) > 0
   }
 
   charge(quota: AddressQuota, units: number): void {
@@ -104,8 +104,8 @@ export class AddressQuotas {
   }
 
   /**
-   * Returns the quota of an address. It is retained only while `enter` has been called more often than
-   * `leave`.
+   * Returns the quota of an address. It is retained only while `acquire` has been called more often than
+   * `release`.
    */
   get(client: ClientAddress, trusted: boolean): AddressQuota {
     if (trusted) return this.proxies

@@ -83,6 +83,6 @@ test('the error for a port in use names the port and --health-port', async (t) =
   const { port } = other.address() as { port: number }
   await assert.rejects(
     startHealth({ hosts: ['127.0.0.1'], port }, () => probes),
-    { name: 'HttpOpenError', code: 'EADDRINUSE', message: new RegExp(`health port ${port}.*--health-port`) },
+    { name: 'ListenError', code: 'EADDRINUSE', message: new RegExp(`health port ${port}.*--health-port`) },
   )
 })

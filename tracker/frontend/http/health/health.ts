@@ -31,7 +31,7 @@ const HEAP = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 32 }
 
 /**
  * Starts the health thread. `probes` is called for each probe and once per second. Rejects with an
- * HttpOpenError if the port cannot be opened.
+ * ListenError if the port cannot be opened.
  */
 export async function startHealth(options: HealthOptions, probes: () => Probes): Promise<Health> {
   const worker = new Worker(new URL('./thread.ts', import.meta.url), {

@@ -90,17 +90,13 @@ export function announceUrls(host: string, udpPort: number, secure: boolean): re
 }
 
 const ORDERS = [
-  ...[
-    ['ORDER_UNSPECIFIED', 'Largest'],
-    ['seeders', 'Most seeders'],
-    ['seeders reverse', 'Fewest seeders'],
-  ],
-  ...[
-    ['leechers', 'Most leechers'],
-    ['name', 'Name'],
-    ['age', 'Newest'],
-    ['age reverse', 'Oldest'],
-  ],
+  ['ORDER_UNSPECIFIED', 'Largest'],
+  ['seeders', 'Most seeders'],
+  ['seeders reverse', 'Fewest seeders'],
+  ['leechers', 'Most leechers'],
+  ['name', 'Name'],
+  ['age', 'Newest'],
+  ['age reverse', 'Oldest'],
 ] as const
 
 /**
@@ -139,10 +135,18 @@ ${urls.map((url) => `<p class="url"><code>${escapeHtml(url)}</code></p>`).join('
 /** Shown when passkeys are required, because the public URLs would not work. */
 const PRIVATE_TRACKER_NOTICE = `<p>This tracker is private: each user has personal announce URLs. Contact its administrator to get yours.</p>`
 
-/** Renders the start page. Statistics that are missing from `figures` are left out. */
+/** Renders the start page. Statistics that are missing from `stats` are left out. */
 export function startPage(urls: readonly string[], version: string, ready: Probe, stats: Stats): string {
   const formatValue = [
-    ...['name', 'id', 'role', 'leader', 'members', 'torrents', 'peers', 'seeders', 'leechers'],
+    'name',
+    'id',
+    'role',
+    'leader',
+    'members',
+    'torrents',
+    'peers',
+    'seeders',
+    'leechers',
     'responsesPerSecond',
   ]
   const rows = [...formatValue, 'intervalSeconds', 'uptimeSeconds'].filter((key) => key in stats)
@@ -161,12 +165,12 @@ ${footer(version)}
 }
 
 const TITLES: { readonly [group: string]: string } = {
-  ...{
-    capacity: 'Swarm table capacity',
-    log: 'Log',
-    events: 'Swarm table events since bootstrap',
-  },
-  ...{ udp: 'UDP since startup', http: 'HTTP since startup', webSocket: 'WebSocket since startup' },
+  capacity: 'Swarm table capacity',
+  log: 'Log',
+  events: 'Swarm table events since bootstrap',
+  udp: 'UDP since startup',
+  http: 'HTTP since startup',
+  webSocket: 'WebSocket since startup',
 }
 
 /** Renders all values of /stats generically, so new ones need no change here. */

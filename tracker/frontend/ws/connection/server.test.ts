@@ -20,7 +20,7 @@ class Fixture {
   closedCount = 0
   /** Number of messages that may still be processed in this iteration. */
   left = Number.POSITIVE_INFINITY
-  private tasks: { turn(): void }[] = []
+  private tasks: { runTimeSlice(): void }[] = []
   readonly sockets = new WebSockets({
     counts: this.counts,
     maxMessageBytes: 1024,
@@ -65,7 +65,7 @@ class Fixture {
   /** Starts the next iteration with a budget of `left` messages. */
   turn(left: number): void {
     this.left = left
-    for (const task of this.tasks.splice(0)) task.turn()
+    for (const task of this.tasks.splice(0)) task.runTimeSlice()
   }
 
   /** Advances the clock, with one sweep per second. */

@@ -52,8 +52,8 @@ export type Share = {
   hasRoom(): boolean
   /** Charges the size of a message and of the responses to it. */
   use(requestBytes: number, responseBytes: number): void
-  /** Schedules a call of `turn` in the next iteration. */
-  defer(task: { turn(): void }): void
+  /** Schedules a call of `runTimeSlice` in the next iteration. */
+  defer(task: { runTimeSlice(): void }): void
 }
 
 export type WebSocketsOptions = {
@@ -195,7 +195,7 @@ class WebSocketClient implements Client {
     this.messages++
     this.queued.push(data as Buffer)
     this.totals.unprocessed += sizeOf(data as Buffer)
-    if (this.queued.length === 1) this.turn()
+    if (this.queued.length === 1) this.runTimeSlice()
     else if (this.totals.unprocessed > MAX_QUEUED_BYTES) {
       this.options.counts.closedProtocolError++
       this.terminate()
@@ -206,7 +206,7 @@ class WebSocketClient implements Client {
    * Processes as many queued messages as the budget allows. Binary messages are treated as text, because some
    * clients send text that way.
    */
-  turn(): void {
+  runTimeSlice(): void {
     const { queued, share, options } = this
     let processed = 0
     while (processed < queued.length && !this.isClosed && share.hasRoom()) {

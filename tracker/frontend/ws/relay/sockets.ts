@@ -210,7 +210,7 @@ export class AgentSockets {
       share.use(bytes.length, bytes.length)
       if (share.hasRoom()) return
       webSocket.pause()
-      share.defer({ turn: () => webSocket.resume() })
+      share.defer({ runTimeSlice: () => webSocket.resume() })
     })
   }
 
