@@ -6,7 +6,10 @@ import { PacketLossWarning } from './loss-warning.ts'
 import { SERVED, type Talker } from './top-talkers.ts'
 
 const talker = (kind: number, bytes: number[], share: number): Talker => ({
-  ...{ kind, share, perSecond: 1e6 * share, action: SERVED },
+  kind,
+  share,
+  perSecond: 1e6 * share,
+  action: SERVED,
   bytes: Uint8Array.from({ length: 20 }, (_, i) => bytes[i] ?? 0),
 })
 const flood = [talker(4, [198, 51, 100], 0.4), talker(6, [0x20, 1, 0xd, 0xb8, 0, 7], 0.2)]
@@ -19,7 +22,10 @@ test('names the top senders during packet loss and keeps the same names for one 
   lossWarning.update(5, () => [...flood, ...honest], 1000)
   for (const nowMs of [2000, 60_999]) {
     lossWarning.update(5, () => honest, nowMs)
-    assert.match(lossWarning.warnings().join(), /from 198\.51\.100\.0\/24 \(40 %\), 2001:db8:7::\/48 \(20 %\)$/)
+    assert.match(
+      lossWarning.warnings().join(),
+      /from 198\.51\.100\.0\/24 \(40 %\), 2001:db8:7::\/48 \(20 %\)$/,
+    )
   }
   lossWarning.update(5, () => flood, 61_000)
   assert.deepEqual(lossWarning.warnings(), [])

@@ -16,7 +16,15 @@ import type { MemberOptions } from './member-options.ts'
 import { DONE, IDLE, WRITING } from './ready-loop/replica.ts'
 import { restoreSnapshot } from './ready-loop/snapshots.ts'
 import { WireClock } from './transport/frames/echo.ts'
-import { BATCH, type Frame, KEEPALIVE, NOTICE, newFrame, RAFT, writeHeader } from './transport/frames/frame.ts'
+import {
+  BATCH,
+  type Frame,
+  KEEPALIVE,
+  NOTICE,
+  newFrame,
+  RAFT,
+  writeHeader,
+} from './transport/frames/frame.ts'
 import { encodeBatchHead } from './transport/frames/frame-body.ts'
 
 const MINUTE = 60_000
@@ -60,9 +68,20 @@ class TestNode {
     this.clock = new WireClock(this.now, world.random.unit())
     this.member = new Member(
       {
-        ...{ core: world.core, group: 0, id, incarnation, log, machine: ledger, feed: this.clients },
-        ...{ keepaliveMs: 1000, maxMissedKeepalives: 2, lingerMs: 2, requestTimeoutMs: 3500, allowUnsyncedWrites: false },
-        ...{ snapshotLogBytes: 64 * 1024 * 1024, isFirstStart: incarnation === 1 },
+        core: world.core,
+        group: 0,
+        id,
+        incarnation,
+        log,
+        machine: ledger,
+        feed: this.clients,
+        keepaliveMs: 1000,
+        maxMissedKeepalives: 2,
+        lingerMs: 2,
+        requestTimeoutMs: 3500,
+        allowUnsyncedWrites: false,
+        snapshotLogBytes: 64 * 1024 * 1024,
+        isFirstStart: incarnation === 1,
         transport: {
           send: (_, to, message) => void this.send(to, RAFT, message),
           sendBatch: (_, to, inc, number, section) =>
@@ -219,11 +238,16 @@ export class Cluster {
   partition(one: readonly number[], other: readonly number[], cut = true): void {
     for (const a of one)
       for (const b of other)
-        for (const link of [`${a} ${b}`, `${b} ${a}`]) cut ? this.cutLinks.add(link) : this.cutLinks.delete(link)
+        for (const link of [`${a} ${b}`, `${b} ${a}`])
+          cut ? this.cutLinks.add(link) : this.cutLinks.delete(link)
   }
 
   deliver(frame: Frame): void {
-    if (!this.onFrame(frame) || this.cutLinks.has(`${frame.from} ${frame.to}`) || this.random.chance(this.loss))
+    if (
+      !this.onFrame(frame) ||
+      this.cutLinks.has(`${frame.from} ${frame.to}`) ||
+      this.random.chance(this.loss)
+    )
       return
     const times = this.random.chance(this.o.duplication ?? 0) ? 2 : 1
     for (let i = 0; i < times; i++)
@@ -272,12 +296,17 @@ export class Cluster {
     const leaders = this.liveNodes.filter(
       (l) => l.member.replica.status.role === 'leader' && l.member.canServeReads(l.now) && !l.paused,
     )
-    assert.ok(leaders.length <= 1, `several leaders hold a lease at ${this.nowMs} ms: ${leaders.map((l) => l.id).join(', ')}`)
+    assert.ok(
+      leaders.length <= 1,
+      `several leaders hold a lease at ${this.nowMs} ms: ${leaders.map((l) => l.id).join(', ')}`,
+    )
     for (const node of this.liveNodes) {
       if (!node.member.canServeReads(node.now)) {
         // Errors may be reported without a lease.
         const errors = node.clients.undeliveredOutcomes.filter((t) => t.outcome !== 'applied')
-        node.clients.undeliveredOutcomes = node.clients.undeliveredOutcomes.filter((t) => t.outcome === 'applied')
+        node.clients.undeliveredOutcomes = node.clients.undeliveredOutcomes.filter(
+          (t) => t.outcome === 'applied',
+        )
         for (const t of errors) this.recordOutcome(t.value, t.outcome)
         continue
       }
@@ -348,12 +377,19 @@ export class Cluster {
   assertConsistent(): void {
     const nodes = this.liveNodes.filter((l) => !l.member.removed)
     const [first, ...rest] = nodes
-    for (const l of rest) assert.deepEqual(l.ledger.values, first!.ledger.values, `members ${l.id} and ${first!.id} have different states`)
+    for (const l of rest)
+      assert.deepEqual(
+        l.ledger.values,
+        first!.ledger.values,
+        `members ${l.id} and ${first!.id} have different states`,
+      )
     const values = new Set(first!.ledger.values)
     assert.equal(values.size, first!.ledger.values.length, 'a change was applied twice')
     for (const [value, { outcome }] of this.requests) {
-      if (outcome === 'applied') assert.ok(values.has(value), `change ${value} was acknowledged but is not in the state`)
-      if (outcome === 'refused') assert.ok(!values.has(value), `change ${value} was rejected but is in the state`)
+      if (outcome === 'applied')
+        assert.ok(values.has(value), `change ${value} was acknowledged but is not in the state`)
+      if (outcome === 'refused')
+        assert.ok(!values.has(value), `change ${value} was rejected but is in the state`)
     }
   }
 

@@ -94,12 +94,21 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
   const sendBatch = (to: number, number: number, section: Uint8Array): boolean =>
     transport.sendBatch(group, to, incarnation, number, section)
   const forwarder = new BatchForwarder({
-    ...{ id, incarnation, feed, linger, send: sendBatch, resendAfterMs: keepaliveMs },
+    id,
+    incarnation,
+    feed,
+    linger,
+    send: sendBatch,
+    resendAfterMs: keepaliveMs,
     onForeignBatch: (batchIncarnation, number) =>
       hooks.rejectIncarnation(foreignBatchMessage(batchIncarnation, number)),
   })
   const batcher: LeaderBatcher<T> = new LeaderBatcher({
-    ...{ id, incarnation, feed, linger, forwarder },
+    id,
+    incarnation,
+    feed,
+    linger,
+    forwarder,
     isPaused: () => hooks.joint().inProgress !== null,
     hasUncommitted: () => replica.status.commit < replica.status.lastIndex,
     sendRejection: (to, batchIncarnation, number) =>
@@ -109,9 +118,16 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
   })
   const replica: Replica = new Replica(
     {
-      ...{ core: options.core, group, id, log: options.log, machine: options.machine },
-      ...{ allowUnsyncedWrites: options.allowUnsyncedWrites, snapshotLogBytes: options.snapshotLogBytes },
-      ...{ tickMs, electionTicks, heartbeatTicks: HEARTBEAT_TICKS },
+      core: options.core,
+      group,
+      id,
+      log: options.log,
+      machine: options.machine,
+      allowUnsyncedWrites: options.allowUnsyncedWrites,
+      snapshotLogBytes: options.snapshotLogBytes,
+      tickMs,
+      electionTicks,
+      heartbeatTicks: HEARTBEAT_TICKS,
       source: sourceOf(batcher, hooks),
       transport: { send: (_: number, to: number, m: Uint8Array) => outgoing.send(to, m, hooks.now()) },
     },
@@ -120,26 +136,30 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
   const skipStartupWait = options.isFirstStart || replica.isSoleVoter
   const candidacy = new Candidacy({ id, tickMs, electionTicks, preference, skipStartupWait }, nowMs)
   const leadershipTransfers = new LeadershipTransfers({
-    ...{ id, keepaliveMs, timeoutMs: candidacy.election.timeoutMs, preference },
+    id,
+    keepaliveMs,
+    timeoutMs: candidacy.election.timeoutMs,
+    preference,
     preferHighest: options.preferHighest ?? false,
     leadsByRequest: options.leadsByRequest ?? (() => false),
-    ...{ replica, diskHealth, events, outgoing },
+    replica,
+    diskHealth,
+    events,
+    outgoing,
     pauseProposals: (paused) => {
       batcher.pausedForTransfer = paused
     },
   })
   const diskStall = new DiskStall({
-    ...{
-      id,
-      group,
-      transport,
-      feed,
-      events,
-      forwarder,
-      batcher,
-      diskHealth,
-      intervalMs: HEARTBEAT_TICKS * tickMs,
-    },
+    id,
+    group,
+    transport,
+    feed,
+    events,
+    forwarder,
+    batcher,
+    diskHealth,
+    intervalMs: HEARTBEAT_TICKS * tickMs,
     others: hooks.others,
     successor: () => leadershipTransfers.successor(hooks.now()),
     releaseLease,

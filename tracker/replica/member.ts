@@ -54,7 +54,8 @@ export class Member<T> {
   private members: ReadonlySet<number>
   /** True once this member has been removed from the cluster. */
   removed = false
-  private readonly isTooOld = (id: number): boolean => this.peers.isTooOld(id, this.options.clusterVersion?.() ?? 0)
+  private readonly isTooOld = (id: number): boolean =>
+    this.peers.isTooOld(id, this.options.clusterVersion?.() ?? 0)
   badMessages = 0
   /** The reason why the cluster rejects this incarnation, or ''. */
   private rejectionReason = ''
@@ -64,14 +65,16 @@ export class Member<T> {
     this.options = options
     this.nowMs = nowMs
     const components = wireMember(options, nowMs, {
-      ...{ events: this.events, peers: this.peers, isTooOld: this.isTooOld },
-      ...{ now: () => this.nowMs, status: () => this.status },
+      events: this.events,
+      peers: this.peers,
+      isTooOld: this.isTooOld,
+      now: () => this.nowMs,
+      status: () => this.status,
       joint: () => this.joint,
       others: () => this.others,
-      ...{
-        releaseLease: () => this.releaseLease(),
-        rejectIncarnation: (reason) => this.rejectIncarnation(reason),
-      },
+
+      releaseLease: () => this.releaseLease(),
+      rejectIncarnation: (reason) => this.rejectIncarnation(reason),
       onLeadershipChange: (isLeader, ms) => this.onLeadershipChange(isLeader, ms),
       onConfigurationChange: (confState, entry) => this.onConfigurationChange(confState, entry),
     })
@@ -303,7 +306,13 @@ export class Member<T> {
     if (status.leader !== was.leader) {
       if (status.leader === 0)
         events.add(nowMs, 'leader lost', status.term, was.leader, peers.describeSilence(was.leader, nowMs))
-      else events.add(nowMs, status.leader === this.options.id ? 'elected' : 'leader', status.term, status.leader)
+      else
+        events.add(
+          nowMs,
+          status.leader === this.options.id ? 'elected' : 'leader',
+          status.term,
+          status.leader,
+        )
     }
     this.candidacy.setLeader(status.leader)
     this.forwarder.setLeader(status.term, status.role === 'follower' ? status.leader : 0)

@@ -135,7 +135,13 @@ export class Checkers {
 
   observer(number: number, startCount: number, store: Store): MemberObserver {
     const memberState = this.memberState(number)
-    Object.assign(memberState, { startCount, store, pendingCommits: new Map(), model: new ReferenceModel(), applied: 0 })
+    Object.assign(memberState, {
+      startCount,
+      store,
+      pendingCommits: new Map(),
+      model: new ReferenceModel(),
+      applied: 0,
+    })
     const mine = () => memberState.startCount === startCount
     return {
       restored: (index) => mine() && this.restored(memberState, index),
@@ -157,7 +163,11 @@ export class Checkers {
   copyObserver(number: number): MemberObserver {
     const nothing = (): void => {}
     return {
-      ...{ restored: nothing, incarnation: nothing, applied: nothing, onMemberRemoved: nothing, onRemovalNotice: nothing },
+      restored: nothing,
+      incarnation: nothing,
+      applied: nothing,
+      onMemberRemoved: nothing,
+      onRemovalNotice: nothing,
       role: (role) => {
         if (role === 'leader') this.fail(`m${number} runs from a copied disk and became the leader`)
       },
@@ -220,7 +230,9 @@ export class Checkers {
       this.order.push(index)
       this.globalModel.apply(entry, (section, change) => this.checkCommitted(entry!, section, change))
     } else if (entry === undefined || next !== index) {
-      this.fail(`m${number} applied entry ${index}, expected ${next === undefined ? 'a new entry' : `entry ${next}`}`)
+      this.fail(
+        `m${number} applied entry ${index}, expected ${next === undefined ? 'a new entry' : `entry ${next}`}`,
+      )
       return
     } else {
       const mine = decode(index, term, data)
@@ -253,8 +265,11 @@ export class Checkers {
       )
     this.lastSequence.set(name, sequence)
     const operation =
-      this.memberState(startCount.number).startCount === startCount.startCount ? this.operationOf(startCount, sequence) : null
-    if (operation === undefined) this.fail(`entry ${entry.index} contains change ${sequence}, which no client requested`)
+      this.memberState(startCount.number).startCount === startCount.startCount
+        ? this.operationOf(startCount, sequence)
+        : null
+    if (operation === undefined)
+      this.fail(`entry ${entry.index} contains change ${sequence}, which no client requested`)
     operation?.records.push(entry.index)
   }
 
@@ -282,7 +297,10 @@ export class Checkers {
       words[1] = 0x01010101
       words.set(swarm, 5)
       announcer.buildResponse(words, 0, MAX_PEERS, 3, peers, 0)
-      const listed = [...names4(peers, 0, announcer.count4), ...names6(peers, announcer.count4 * 3, announcer)]
+      const listed = [
+        ...names4(peers, 0, announcer.count4),
+        ...names6(peers, announcer.count4 * 3, announcer),
+      ]
       const counts = { seeders: announcer.seeders, leechers: announcer.leechers }
       const mismatch = this.findMismatch(memberState.model, swarm[0]!, listed, counts, null)
       if (mismatch !== null) this.fail(`m${number} at entry ${memberState.model.index}: ${mismatch}`)
@@ -306,11 +324,13 @@ export class Checkers {
     if (listed !== null) {
       const set = new Set(listed)
       if (set.size !== listed.length) return 'a peer is listed twice'
-      for (const peer of listed) if (!wanted.has(peer)) return `${peer} is listed but is not in the reference model`
+      for (const peer of listed)
+        if (!wanted.has(peer)) return `${peer} is listed but is not in the reference model`
       for (const [peer, { v6 }] of wanted) {
         if (set.has(peer) || peer === requester?.peer || (requester !== null && requester.v6 !== v6)) continue
         const last = model.last.get(`${swarm} ${peer}`)!
-        if (!this.options.expires || model.timeMs - last.timeMs < this.options.peerLifetimeMs) return `${peer} is missing`
+        if (!this.options.expires || model.timeMs - last.timeMs < this.options.peerLifetimeMs)
+          return `${peer} is missing`
       }
     }
     if (this.options.expires) return null
@@ -324,7 +344,12 @@ export class Checkers {
 
   /** Registers a new client operation. */
   registerRequest(operation: Omit<Operation, 'requestedMs' | 'respondedMs' | 'records'>): Operation {
-    const whole = { ...operation, requestedMs: this.options.now(), respondedMs: Number.POSITIVE_INFINITY, records: [] }
+    const whole = {
+      ...operation,
+      requestedMs: this.options.now(),
+      respondedMs: Number.POSITIVE_INFINITY,
+      records: [],
+    }
     this.operations.set(whole.transaction, whole)
     return whole
   }
@@ -390,7 +415,10 @@ export class Checkers {
       this.highestResponseTerm = Math.max(this.highestResponseTerm, term)
     }
     // A leader must reflect everything acknowledged before the request. A follower may lag by one lease.
-    const since = term > 0 ? operation.requestedMs : Math.min(operation.requestedMs, this.options.now() - this.options.maxStalenessMs)
+    const since =
+      term > 0
+        ? operation.requestedMs
+        : Math.min(operation.requestedMs, this.options.now() - this.options.maxStalenessMs)
     if (model.index < this.reflectedBy(since))
       this.fail(
         `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.reflectedBy(since)}`,

@@ -79,7 +79,9 @@ export class Cluster {
       expires: options.expires,
       peerLifetimeMs: 2 * this.bootstrap.settings.intervalMaxSeconds * 1000,
       // The lease duration as measured by the slowest clock.
-      maxStalenessMs: leaseMs(KEEPALIVE_TICKS * MAX_MISSED_KEEPALIVES, KEEPALIVE_MS / KEEPALIVE_TICKS) * (1 + 1.1 * options.drift),
+      maxStalenessMs:
+        leaseMs(KEEPALIVE_TICKS * MAX_MISSED_KEEPALIVES, KEEPALIVE_MS / KEEPALIVE_TICKS) *
+        (1 + 1.1 * options.drift),
       now: () => clock.now(),
       trace: this.trace,
     })
@@ -90,7 +92,10 @@ export class Cluster {
     for (const number of numbers) this.addNode(nameOf(number), false)
     this.world = this.makeWorld()
     const floodClient = { ...options, infoHashes: this.infoHashes }
-    this.clients = Array.from({ length: options.clients }, (_, i) => new Client(this.world, floodClient, i + 1))
+    this.clients = Array.from(
+      { length: options.clients },
+      (_, i) => new Client(this.world, floodClient, i + 1),
+    )
   }
 
   private connect(random: Random): Connections {
@@ -176,7 +181,9 @@ export class Cluster {
 
   private makeWorld(): WorkloadWorld {
     return {
-      ...{ clock: this.clock, checkers: this.checkers, passkeys: this.passkeys },
+      clock: this.clock,
+      checkers: this.checkers,
+      passkeys: this.passkeys,
       random: this.random.fork(),
       // Clients may also reach a copy that runs alongside its original.
       members: () => [...this.members(), ...this.nodes.filter(isRunningCopy).map((s) => s.number)],
@@ -228,7 +235,8 @@ export class Cluster {
     // A copy may respond to connects, but never to announces (action 1) or scrapes (action 2).
     const view = new DataView(bytes.buffer, bytes.byteOffset)
     const [action, transaction] = [view.getUint32(0), view.getUint32(4)]
-    if (node.copied && [1, 2].includes(action)) this.checkers.fail(`m${number} runs from a copied disk and served a request`)
+    if (node.copied && [1, 2].includes(action))
+      this.checkers.fail(`m${number} runs from a copied disk and served a request`)
     const client = clientOfTransaction(transaction)
     this.trace.note(number, 'answer', client, action, transaction, member.applied)
     this.checkers.checkResponse(number, member.isLeader ? member.term : 0, bytes)
@@ -298,7 +306,12 @@ export class Cluster {
     const { clock } = node
     const mine = (): boolean => node.startCount === startCount && node.member !== null
     const frontEnd = new FrontEnd({
-      ...{ clock, store, control, producer, canary: options.canary, changesPerSecond: options.changesPerSecond },
+      clock,
+      store,
+      control,
+      producer,
+      canary: options.canary,
+      changesPerSecond: options.changesPerSecond,
       seed: this.memberSeeds.word() | 0,
       responded: (to, bytes) => this.onResponse(node, to, bytes),
       pendingCommits: (...of) => this.checkers.pendingCommits(number, ...of),
@@ -316,7 +329,8 @@ export class Cluster {
       join: node.joins ? this.addresses(number) : null,
       maxVoters: options.maxVoters,
       maxClusterVersion: maxClusterVersionAt(node.upgradedMs, this.clock.now()),
-      createBootstrapRecord: (clusterId, clusterVersion) => bootstrapRecordAt(this.bootstrap, clusterId, clusterVersion),
+      createBootstrapRecord: (clusterId, clusterVersion) =>
+        bootstrapRecordAt(this.bootstrap, clusterId, clusterVersion),
       onIdentified: (id) => mine() && !node.copied && this.checkers.onIdentified(number, id),
       core: options.core,
       clock,
@@ -325,11 +339,15 @@ export class Cluster {
       control,
       producers: frontEnd.producers,
       snapshotLogBytes: options.snapshotLogBytes,
-      ...{ preferHighest: options.preferHighest, restores: this.restores, passkeys: this.passkeys },
+      preferHighest: options.preferHighest,
+      restores: this.restores,
+      passkeys: this.passkeys,
       random: this.memberSeeds.fork(),
       breakConnection: (from, channel) => mine() && this.connections.network.break(from, number, channel),
       isDown: (to, channel) => this.connections.isDown(number, to, channel),
-      observer: node.copied ? this.checkers.copyObserver(number) : this.checkers.observer(number, startCount, store),
+      observer: node.copied
+        ? this.checkers.copyObserver(number)
+        : this.checkers.observer(number, startCount, store),
       canary: options.canary,
       note: (kind, ...numbers) => trace.note(number, kind, ...numbers),
       send: (to, frame) => mine() && this.connections.send(number, to, frame),

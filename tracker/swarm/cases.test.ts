@@ -199,8 +199,10 @@ class World {
     const metadata = {
       name: c.options.get('name') ?? '',
       sizeBytes: BigInt(c.options.get('size') ?? 0),
-      ...{ pieceLengthBytes: 0, filesCount: integerOption(c, 'files', 0) },
-      ...{ private: flags.includes('private'), byToken: flags.includes('token') },
+      pieceLengthBytes: 0,
+      filesCount: integerOption(c, 'files', 0),
+      private: flags.includes('private'),
+      byToken: flags.includes('token'),
     }
     const writer = this.begin()
     writer.addPublications(0, [publicationRecord(new Uint8Array(hashOf(swarm).buffer), metadata)], 1)

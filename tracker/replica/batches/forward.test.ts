@@ -8,8 +8,12 @@ import { BatchForwarder } from './forward.ts'
 test('reports a copied data directory when the log has a batch of this or a later incarnation that it never created', () => {
   const seen: string[] = []
   const forward = new BatchForwarder({
-    ...{ id: 1, incarnation: 5, feed: new Clients(1, 5, new Ledger()), linger: { ms: 2 } },
-    ...{ send: () => true, resendAfterMs: 1000 },
+    id: 1,
+    incarnation: 5,
+    feed: new Clients(1, 5, new Ledger()),
+    linger: { ms: 2 },
+    send: () => true,
+    resendAfterMs: 1000,
     onForeignBatch: (incarnation, number) => void seen.push(`${incarnation}.${number}`),
   })
   forward.applied(1, 4, 7) // the previous incarnation

@@ -14,10 +14,20 @@ test('batches of a removed member are not appended after its removal', () => {
   const linger = { ms: 2 }
   const onForeignBatch = (): void => assert.fail('this test must not create a batch')
   const forwarder = new BatchForwarder({
-    ...{ id: 1, incarnation: 1, feed, linger, send: () => true, resendAfterMs: 1000, onForeignBatch },
+    id: 1,
+    incarnation: 1,
+    feed,
+    linger,
+    send: () => true,
+    resendAfterMs: 1000,
+    onForeignBatch,
   })
   const leading = new LeaderBatcher({
-    ...{ id: 1, incarnation: 1, feed, forwarder, linger },
+    id: 1,
+    incarnation: 1,
+    feed,
+    forwarder,
+    linger,
     hasUncommitted: () => false,
     isPaused: () => false,
     sendRejection: () => {},
@@ -45,7 +55,12 @@ test('a follower piggybacks batches on its acknowledgements, but refreshes only 
   const feed = new Clients(2, 1, new Ledger())
   let sent = 0
   const forwarder = new BatchForwarder({
-    ...{ id: 2, incarnation: 1, feed, linger: { ms: 2 }, resendAfterMs: 1000, onForeignBatch: () => {} },
+    id: 2,
+    incarnation: 1,
+    feed,
+    linger: { ms: 2 },
+    resendAfterMs: 1000,
+    onForeignBatch: () => {},
     send: () => ++sent > 0,
   })
   const sentAfter = (nowMs: number, piggyback: boolean): number => {

@@ -22,7 +22,10 @@ const info = (nonce: string, incarnation: number): IncarnationInfo => ({
   lastIndex: 0,
 })
 const advertised = (nonce: string, incarnation: number, address: string): AdvertisedAddress => ({
-  ...{ id: 1, nonce, incarnation, address },
+  id: 1,
+  nonce,
+  incarnation,
+  address,
 })
 const setUp = () => {
   const registry = new IncarnationRegistry(SELF, info('self', 1), null)

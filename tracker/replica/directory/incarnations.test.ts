@@ -15,10 +15,17 @@ import {
 } from './incarnations.ts'
 
 const info = (nonce: string, incarnation: number, began: number, lastIndex = 10): IncarnationInfo => ({
-  ...{ nonce, incarnation, began, lastIndex },
+  nonce,
+  incarnation,
+  began,
+  lastIndex,
 })
 const context = (change: Partial<IncarnationContext> = {}): IncarnationContext => ({
-  ...{ name: 'r2', isLeader: true, isLeaderId: false, match: 0, rival: null },
+  name: 'r2',
+  isLeader: true,
+  isLeaderId: false,
+  match: 0,
+  rival: null,
   ...change,
 })
 const SELF = 1
@@ -34,19 +41,19 @@ const registryWithMember = (): IncarnationRegistry => {
 
 const CASES: readonly (readonly [string, IncarnationInfo | null, Partial<IncarnationContext>, string])[] = [
   ['the same incarnation reconnects', info('a', 4, 40), {}, 'in'],
-  ['the same incarnation, which has acknowledged more entries than it started with', info('a', 4, 40), { match: 90 }, 'in'],
+  [
+    'the same incarnation, which has acknowledged more entries than it started with',
+    info('a', 4, 40),
+    { match: 90 },
+    'in',
+  ],
   ['the next incarnation, with all synced batches', info('b', 5, 50), {}, 'in'],
   ['a later incarnation, where the intermediate ones connected to other members', info('b', 9, 77), {}, 'in'],
   ['an older release, which sends no incarnation details', null, { match: 90 }, 'in'],
   ['a copy that lacks one synced batch', info('b', 5, 49), {}, 'older life, final'],
   ['an old copy that kept running on its own', info('b', 3, 60), {}, 'older life, final'],
   ['a second incarnation 4, from a copied directory', info('b', 4, 60), {}, 'older life, final'],
-  [
-    'a log that ends before the acknowledged index',
-    info('b', 5, 50, 10),
-    { match: 11 },
-    'older life, final',
-  ],
+  ['a log that ends before the acknowledged index', info('b', 5, 50, 10), { match: 11 }, 'older life, final'],
   ['a log that reaches the acknowledged index', info('b', 5, 50, 11), { match: 11 }, 'in'],
   ['a copy that connects to a follower', info('b', 5, 49), { isLeader: false }, 'older life'],
   [
@@ -78,7 +85,10 @@ for (const [what, dials, change, expected] of CASES)
       rejection === null ? 'in' : `${rejection.code}${rejection.final === true ? ', final' : ''}`
     assert.equal(verdict, expected)
     if (rejection !== null && rejection.code !== 'held')
-      assert.match(rejection.message, /^"r2" \(member 2\) is running .*will not vote or serve requests.*--join/)
+      assert.match(
+        rejection.message,
+        /^"r2" \(member 2\) is running .*will not vote or serve requests.*--join/,
+      )
   })
 
 test('a follower admits a new incarnation provisionally, and the leader decides which one is current', () => {
@@ -190,7 +200,10 @@ test('a data directory that is never rolled back is never rejected, across resta
           batch += 2
           incarnations.onLeadershipChange(isLeader, () => true)
         }
-        assert.equal(incarnations.check(2, info(nonce, incarnation, began, batch), context({ isLeader })), null)
+        assert.equal(
+          incarnations.check(2, info(nonce, incarnation, began, batch), context({ isLeader })),
+          null,
+        )
         batch += writes
         if (heard) incarnations.mergeReport([{ id: 2, nonce, incarnation, batch }], null)
       }

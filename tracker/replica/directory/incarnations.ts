@@ -169,16 +169,24 @@ export class IncarnationRegistry {
         `its log had ${info.began} write batches at startup, but it had already synced batch ${known.batch}`,
       )
     if (context.match > info.lastIndex)
-      return staleCopyRejection(`its log ended at entry ${info.lastIndex} at startup, but it had already acknowledged entry ${context.match}`)
+      return staleCopyRejection(
+        `its log ended at entry ${info.lastIndex} at startup, but it had already acknowledged entry ${context.match}`,
+      )
     if (known !== undefined && info.incarnation <= known.incarnation)
-      return staleCopyRejection(`it started as incarnation ${info.incarnation}, but incarnation ${known.incarnation} has already connected`)
+      return staleCopyRejection(
+        `it started as incarnation ${info.incarnation}, but incarnation ${known.incarnation} has already connected`,
+      )
     if (context.rival === null) return null
     if (!context.rival.alive)
       return {
         code: 'held',
         message: `another incarnation of ${label} was connected a moment ago; checking whether it is still running`,
       }
-    return { code: 'doubled', message: duplicateMessage(label), final: context.isLeader || context.isLeaderId }
+    return {
+      code: 'doubled',
+      message: duplicateMessage(label),
+      final: context.isLeader || context.isLeaderId,
+    }
   }
 
   private adopt(id: number, info: IncarnationInfo): void {
@@ -198,7 +206,8 @@ export class IncarnationRegistry {
    * disconnected one may be a copy that the last leader rejected, so it is checked again if it returns.
    */
   onLeadershipChange(isLeader: boolean, isConnected: (id: number, nonce: string) => boolean): void {
-    if (isLeader) for (const [id, info] of this.admitted) if (isConnected(id, info.nonce)) this.adopt(id, info)
+    if (isLeader)
+      for (const [id, info] of this.admitted) if (isConnected(id, info.nonce)) this.adopt(id, info)
   }
 
   /**
@@ -297,7 +306,10 @@ export const admitIncarnation = (
   const acked = replica.status.role === 'leader' && info !== null ? replica.progress() : []
   const match = acked.find((p) => p.id === from)?.match ?? 0
   return registry.check(from, info, {
-    ...{ name, match, rival, isLeader: replica.isLeader },
+    name,
+    match,
+    rival,
+    isLeader: replica.isLeader,
     isLeaderId: replica.status.leader === from,
   })
 }

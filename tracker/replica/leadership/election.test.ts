@@ -50,7 +50,11 @@ test('election timing (testdata/election.txt)', async () => {
 test('disk failure reports expire and count in both halves of a joint configuration', () => {
   const votes = new DiskHealth(2000)
   const conf = (voters: number[], votersOutgoing: number[] = []) => ({
-    ...{ voters, votersOutgoing, learners: [], learnersNext: [], autoLeave: false },
+    voters,
+    votersOutgoing,
+    learners: [],
+    learnersNext: [],
+    autoLeave: false,
   })
   assert.equal(votes.record(1, true, 0), true)
   assert.equal(votes.record(1, true, 10), false)
@@ -69,8 +73,14 @@ test('disk failure reports expire and count in both halves of a joint configurat
 })
 
 const progress = (id: number, match: number, more = {}) => ({
-  ...{ id, match, next: match + 1, state: 'replicate' as const, recentActive: true },
-  ...{ isLearner: false, pendingSnapshot: 0, ...more },
+  id,
+  match,
+  next: match + 1,
+  state: 'replicate' as const,
+  recentActive: true,
+  isLearner: false,
+  pendingSnapshot: 0,
+  ...more,
 })
 
 test('the successor is the preferred voter among those that are active, healthy and caught up', () => {

@@ -6,9 +6,14 @@ import type { ConfState } from '@skep/raft'
 import { JointExit } from './joint-exit.ts'
 
 const conf = (voters: number[], learners: number[], votersOutgoing: number[] = []): ConfState => ({
-  ...{ voters, learners, votersOutgoing, learnersNext: [], autoLeave: false },
+  voters,
+  learners,
+  votersOutgoing,
+  learnersNext: [],
+  autoLeave: false,
 })
-const all = (end: JointExit, commit: number): number[] => [1, 2, 3].filter((to) => end.canSendEntries(to, commit))
+const all = (end: JointExit, commit: number): number[] =>
+  [1, 2, 3].filter((to) => end.canSendEntries(to, commit))
 
 test('demoted voters get no entries after leaving a joint configuration until a later entry commits', () => {
   const end = new JointExit(conf([1, 2, 3], []), 10)

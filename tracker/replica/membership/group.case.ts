@@ -90,13 +90,18 @@ export class Node {
     }
     this.replica = new Replica(
       {
-        ...{ core: group.core, group: 0, id, log, machine: this.machine, source, allowUnsyncedWrites: false },
-        ...{
-          tickMs: TICK_MS,
-          electionTicks: 10,
-          heartbeatTicks: 1,
-          snapshotLogBytes: group.snapshotLogBytes,
-        },
+        core: group.core,
+        group: 0,
+        id,
+        log,
+        machine: this.machine,
+        source,
+        allowUnsyncedWrites: false,
+
+        tickMs: TICK_MS,
+        electionTicks: 10,
+        heartbeatTicks: 1,
+        snapshotLogBytes: group.snapshotLogBytes,
         transport: { send: (_g, to, message) => this.send(to, message) },
       },
       group.nowMs,
@@ -263,7 +268,9 @@ export class Group {
     const first =
       usable !== null
         ? Promise.resolve(usable.first)
-        : Promise.reject(sink !== null && 'message' in sink ? new StreamFailed(sink.message, true) : removedMembers())
+        : Promise.reject(
+            sink !== null && 'message' in sink ? new StreamFailed(sink.message, true) : removedMembers(),
+          )
     first.catch(() => {})
     return {
       first,

@@ -108,9 +108,13 @@ const replay = async (
     }
   const term = Math.max(log.hardState?.term ?? 0, log.term(log.lastIndex) ?? 0)
   const handle = core.create({
-    ...{ id: identity.memberId, electionTicks: 10, heartbeatTicks: 1 },
-    ...{ maxSizePerMessageBytes: 1 << 20, maxUncommittedBytes: 1 << 20 },
-    ...{ maxInflightMessages: 16, maxInflightBytes: 1 << 20 },
+    id: identity.memberId,
+    electionTicks: 10,
+    heartbeatTicks: 1,
+    maxSizePerMessageBytes: 1 << 20,
+    maxUncommittedBytes: 1 << 20,
+    maxInflightMessages: 16,
+    maxInflightBytes: 1 << 20,
     hardState: { term, vote: log.hardState?.vote ?? 0, commit: log.lastIndex },
     snapshot: { ...snapshot, data: new Uint8Array() },
     compacted: { index: log.firstIndex - 1, term: log.term(log.firstIndex - 1)! },
@@ -196,7 +200,9 @@ const describe = (
   }
   if (others.length === 0 && confState.voters.length === 1)
     return { ...base, sentences: [`${name} is already the only member: start it normally`] }
-  const removedMembers = removed.map((m) => `${m.name} (member ${m.id}${m.voter ? '' : ', learner'})`).join(', ')
+  const removedMembers = removed
+    .map((m) => `${m.name} (member ${m.id}${m.voter ? '' : ', learner'})`)
+    .join(', ')
   return {
     ...base,
     sentences: [

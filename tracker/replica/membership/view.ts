@@ -43,15 +43,23 @@ export const viewFromMember = (
   { replica, peers }: Pick<Served<unknown>, 'replica' | 'peers'>,
   directory: Directory,
   nowMs: number,
-): Pick<ClusterView, 'isLeader' | 'leader' | 'confState' | 'directory' | 'lastIndex' | 'progress' | 'msSinceContact'> => {
+): Pick<
+  ClusterView,
+  'isLeader' | 'leader' | 'confState' | 'directory' | 'lastIndex' | 'progress' | 'msSinceContact'
+> => {
   const msSinceContact = new Map<number, number>()
   for (const { id } of directory.members) {
     const peerState = peers.of(id)
     if (peerState !== null) msSinceContact.set(id, nowMs - peerState.lastContactMs)
   }
   return {
-    ...{ directory, msSinceContact, isLeader: replica.isLeader, confState: replica.confState },
-    ...{ leader: replica.status.leader, lastIndex: replica.status.lastIndex, progress: replica.progress() },
+    directory,
+    msSinceContact,
+    isLeader: replica.isLeader,
+    confState: replica.confState,
+    leader: replica.status.leader,
+    lastIndex: replica.status.lastIndex,
+    progress: replica.progress(),
   }
 }
 /** Maximum lag, in entries, at which a member counts as caught up. */
@@ -75,7 +83,11 @@ export type MembershipStep =
   | { readonly kind: 'refused'; readonly message: string; readonly final?: boolean }
 
 export const reject = (message: string): MembershipStep => ({ kind: 'refused', message })
-export const rejectPermanently = (message: string): MembershipStep => ({ kind: 'refused', message, final: true })
+export const rejectPermanently = (message: string): MembershipStep => ({
+  kind: 'refused',
+  message,
+  final: true,
+})
 export const wait = (message: string): MembershipStep => ({ kind: 'wait', message })
 export const done = (message: string): MembershipStep => ({ kind: 'done', message })
 

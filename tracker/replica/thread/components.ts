@@ -127,8 +127,16 @@ export async function createComponents(
   const maxMissedKeepalives = options.cluster?.maxMissedKeepalives ?? DEFAULT_MISSED_KEEPALIVES
   const member: Member<PendingRingBatch> = new Member(
     {
-      ...{ core, group: 0, id: identity.memberId, incarnation, log, machine: members, feed },
-      ...{ keepaliveMs, maxMissedKeepalives, transport: network?.transport ?? NULL_TRANSPORT },
+      core,
+      group: 0,
+      id: identity.memberId,
+      incarnation,
+      log,
+      machine: members,
+      feed,
+      keepaliveMs,
+      maxMissedKeepalives,
+      transport: network?.transport ?? NULL_TRANSPORT,
       snapshots: {
         offer: (to, m) => transfers?.offer(to, m),
         onSnapshotMessage: (from, m) => transfers?.onSnapshotMessage(from, m),
@@ -137,7 +145,8 @@ export async function createComponents(
       requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
       allowUnsyncedWrites: options.fsync === 'interval',
       snapshotLogBytes: options.snapshotLogBytes,
-      ...{ isFirstStart: incarnation === 1, clusterVersion: () => store.clusterVersion },
+      isFirstStart: incarnation === 1,
+      clusterVersion: () => store.clusterVersion,
       preference: (id) => roster.preference(id),
       preferHighest: options.cluster?.preferHighest ?? false,
       leadsByRequest: () => reports.wasTransferTarget(member.term),
@@ -158,19 +167,24 @@ export async function createComponents(
   const control = new Control(options.control)
   const relay = new WebSocketRelay(options.relays, network, { id: identity.memberId, incarnation })
   const parts: ReplicaComponents = {
-    ...{
-      ...opened,
-      loop,
-      incarnation,
-      keepaliveMs,
-      maxMissedKeepalives,
-      control,
-      store,
-      swarm,
-      members,
-      roster,
-    },
-    ...{ feed, member, controller, reports, incarnations, transfers, relay, isBootstrapped },
+    ...opened,
+    loop,
+    incarnation,
+    keepaliveMs,
+    maxMissedKeepalives,
+    control,
+    store,
+    swarm,
+    members,
+    roster,
+    feed,
+    member,
+    controller,
+    reports,
+    incarnations,
+    transfers,
+    relay,
+    isBootstrapped,
   }
   if (network !== null) connect(parts, network)
   return parts

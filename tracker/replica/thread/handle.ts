@@ -134,7 +134,9 @@ export const openReplica = ({
   ...options
 }: OpenOptions): Promise<ReplicaHandle> => {
   const worker = new Worker(new URL('./thread.ts', import.meta.url), {
-    ...{ name: 'replica', workerData: options, transferList: options.relays ? [options.relays] : [] },
+    name: 'replica',
+    workerData: options,
+    transferList: options.relays ? [options.relays] : [],
     resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
   })
   const control = new Control(options.control)

@@ -26,14 +26,31 @@ const start = async (dir: string, name: string, named: ReadonlyMap<string, numbe
   const statusMessages: string[] = []
   const address = `127.0.0.1:${named.get(name)}`
   const handle = await openReplica({
-    ...{ dataDir: join(dir, name), name, fsync: 'always', memoryBytes: MEMORY },
-    ...{ peerDetails: false, bootstrapSettings: DEFAULT_SETTINGS, control, producers: [front.buffers] },
-    ...{ lingerMs: 1, snapshotLogBytes: 64 * 1024 * 1024, onStatus: (note) => statusMessages.push(note) },
+    dataDir: join(dir, name),
+    name,
+    fsync: 'always',
+    memoryBytes: MEMORY,
+    peerDetails: false,
+    bootstrapSettings: DEFAULT_SETTINGS,
+    control,
+    producers: [front.buffers],
+    lingerMs: 1,
+    snapshotLogBytes: 64 * 1024 * 1024,
+    onStatus: (note) => statusMessages.push(note),
     cluster: {
-      ...{ address, host: '127.0.0.1', replicaPort: named.get(name)! },
+      address,
+      host: '127.0.0.1',
+      replicaPort: named.get(name)!,
       initialMembers: [...named].map(([n, port]) => ({ name: n, address: `127.0.0.1:${port}` })),
-      ...{ join: null, learner: false, networkKeys: [KEY], keepaliveMs: 1000, maxMissedKeepalives: 2 },
-      ...{ maxVoters: 5, autoPromote: true, preferHighest: false, allowFaults: true },
+      join: null,
+      learner: false,
+      networkKeys: [KEY],
+      keepaliveMs: 1000,
+      maxMissedKeepalives: 2,
+      maxVoters: 5,
+      autoPromote: true,
+      preferHighest: false,
+      allowFaults: true,
     },
   })
   void handle.failed.then((error) => {

@@ -31,7 +31,8 @@ export const statusOf = (parts: ReplicaComponents, loopState: LoopState): Replic
     term: replica.status.term,
     leader: replica.status.leader,
     members: membersOf(parts, diskError, nowMs),
-    ...{ clusterVersion: parts.store.clusterVersion, versionUpgrade: pendingVersionUpgrade(parts, nowMs) },
+    clusterVersion: parts.store.clusterVersion,
+    versionUpgrade: pendingVersionUpgrade(parts, nowMs),
     joint: replica.confState.votersOutgoing.length > 0,
     isChanging: replica.confState.votersOutgoing.length > 0 || controller.isChanging,
     draining: reports.draining,
@@ -41,9 +42,11 @@ export const statusOf = (parts: ReplicaComponents, loopState: LoopState): Replic
       name: parts.roster.nameOf(id),
       address,
     })),
-    ...{ numberConflict: numberConflictOf(parts), networkKey: parts.network?.keyName ?? '' },
+    numberConflict: numberConflictOf(parts),
+    networkKey: parts.network?.keyName ?? '',
     rejectedConnections: parts.network?.transport.rejectedConnections ?? [],
-    ...{ rejectedIncarnations: parts.incarnations.rejectedCount, lastIncarnationRejection: parts.incarnations.lastRejectionReason },
+    rejectedIncarnations: parts.incarnations.rejectedCount,
+    lastIncarnationRejection: parts.incarnations.lastRejectionReason,
     pendingReason: controller.pendingReason,
     commit: replica.status.commit,
     applied: replica.applied,
@@ -63,8 +66,10 @@ export const statusOf = (parts: ReplicaComponents, loopState: LoopState): Replic
     busyIterations: replica.busyIterations,
     syncs: replica.writes,
     syncMs: loopStats.syncMs,
-    ...{ committedBatches: feed.committedBatches, commitLatencySumMs: feed.commitLatencySumMs },
-    ...{ changes: feed.changes, refreshes: feed.refreshes },
+    committedBatches: feed.committedBatches,
+    commitLatencySumMs: feed.commitLatencySumMs,
+    changes: feed.changes,
+    refreshes: feed.refreshes,
     refused: feed.rejected,
     unknown: feed.unknown,
     appliedEntries: replica.appliedEntries,
@@ -110,10 +115,24 @@ const pendingVersionUpgrade = (
   const others = member.others.map((id) => {
     const peerState = peers.of(id)
     const msSinceContact = peerState === null ? null : nowMs - peerState.lastContactMs
-    return { id, supportedVersion: peers.maxClusterVersionOf(id), agreedVersion: reports.of(id)?.agrees ?? 0, msSinceContact }
+    return {
+      id,
+      supportedVersion: peers.maxClusterVersionOf(id),
+      agreedVersion: reports.of(id)?.agrees ?? 0,
+      msSinceContact,
+    }
   })
-  const own = { supportedVersion: MAX_CLUSTER_VERSION, agreedVersion: reports.of(identity.memberId)?.agrees ?? 0 }
-  return nextVersionUpgrade(store.clusterVersion, own, others, members.directory, keepaliveMs * maxMissedKeepalives)
+  const own = {
+    supportedVersion: MAX_CLUSTER_VERSION,
+    agreedVersion: reports.of(identity.memberId)?.agrees ?? 0,
+  }
+  return nextVersionUpgrade(
+    store.clusterVersion,
+    own,
+    others,
+    members.directory,
+    keepaliveMs * maxMissedKeepalives,
+  )
 }
 
 const membersOf = (parts: ReplicaComponents, diskError: string, nowMs: number): MemberStatus[] => {

@@ -103,7 +103,8 @@ test('plain TCP and TLS without the key are rejected', () =>
       port,
       host: '127.0.0.1',
       ...pskClientOptions(pskOf(KEY)),
-      ...{ minVersion: 'TLSv1.2', maxVersion: 'TLSv1.2' },
+      minVersion: 'TLSv1.2',
+      maxVersion: 'TLSv1.2',
     })
     await new Promise<void>((resolve) => older.on('error', () => resolve()))
   }))

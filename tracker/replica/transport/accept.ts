@@ -21,7 +21,13 @@ import {
   STREAM_END,
   WELCOME,
 } from './frames/frame.ts'
-import { decodeHello, decodeRejection, encodeRejection, type Hello, type Rejection } from './frames/frame-body.ts'
+import {
+  decodeHello,
+  decodeRejection,
+  encodeRejection,
+  type Hello,
+  type Rejection,
+} from './frames/frame-body.ts'
 import { createListener, type ConnectionAuth, type PortAuth } from './listener.ts'
 import type { FrameWriter } from './frame-writer.ts'
 import type { RejectionLog } from './rejections.ts'
@@ -136,8 +142,10 @@ export class Acceptor {
         ? Number.POSITIVE_INFINITY
         : Math.min(a.untrustedSinceMs, nowMs)
       const forMs = nowMs - a.untrustedSinceMs
-      if (forMs >= 0 && a.auth.names === null) a.connection.close('the network key of the connection was removed')
-      else if (forMs >= CA_REMOVAL_GRACE_MS) a.connection.close('the CA of the peer certificate is no longer trusted')
+      if (forMs >= 0 && a.auth.names === null)
+        a.connection.close('the network key of the connection was removed')
+      else if (forMs >= CA_REMOVAL_GRACE_MS)
+        a.connection.close('the CA of the peer certificate is no longer trusted')
       else if (!a.connection.isReadPaused && nowMs - a.connection.lastContactMs > IDLE_TIMEOUT_MS)
         a.connection.close('idle timeout')
     }
@@ -167,8 +175,13 @@ export class Acceptor {
       },
     })
     const accepted: Accepted = {
-      ...{ connection, auth, untrustedSinceMs: Number.POSITIVE_INFINITY },
-      ...{ hello: null, streams: null, pingedForNonce: '', aliveForNonce: '' },
+      connection,
+      auth,
+      untrustedSinceMs: Number.POSITIVE_INFINITY,
+      hello: null,
+      streams: null,
+      pingedForNonce: '',
+      aliveForNonce: '',
     }
     const timer = setTimeout(() => {
       if (accepted.hello === null) connection.close('timed out waiting for the HELLO frame')
@@ -217,7 +230,12 @@ export class Acceptor {
 
   private async handleQuery(a: Accepted, frame: Frame): Promise<void> {
     const response = await this.options.onQuery(Uint8Array.from(frame.body))
-    this.options.writer.writeUnstamped(a.connection, RESPONSE, frame.from, response.subarray(0, MAX_FRAME_BYTES - HEADER_BYTES))
+    this.options.writer.writeUnstamped(
+      a.connection,
+      RESPONSE,
+      frame.from,
+      response.subarray(0, MAX_FRAME_BYTES - HEADER_BYTES),
+    )
     a.connection.finish('answered')
   }
 
@@ -228,7 +246,9 @@ export class Acceptor {
     }
     const hello = frame.kind === HELLO ? decodeHello(frame.body) : null
     const rejection: Rejection | null =
-      hello === null ? { code: 'malformed', message: 'the first frame is not a valid HELLO' } : this.checkHello(hello, a.auth)
+      hello === null
+        ? { code: 'malformed', message: 'the first frame is not a valid HELLO' }
+        : this.checkHello(hello, a.auth)
     if (hello === null || rejection !== null) {
       const certificate = rejection!.code === 'certificate'
       const message = certificate ? rejection!.message : `${nameOf(hello)}: ${rejection!.message}`
@@ -241,7 +261,8 @@ export class Acceptor {
     const key = `${hello.from} ${hello.channel}`
     const last = this.newest.get(key)
     last?.accepted.connection.close('superseded by a newer connection')
-    for (const rival of this.rivals(hello)) rival.connection.close('superseded by another incarnation of this member')
+    for (const rival of this.rivals(hello))
+      rival.connection.close('superseded by another incarnation of this member')
     const isNewIncarnation = !CHANNELS.some((c) => {
       const known = this.newest.get(`${hello.from} ${c}`)?.hello
       return known?.incarnation === hello.incarnation && sameIncarnation(known, hello)
@@ -251,7 +272,8 @@ export class Acceptor {
     a.hello = hello
     a.connection.counters = this.options.countersOf(hello.from) ?? a.connection.counters
     a.connection.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
-    if (isNewIncarnation) this.options.started(hello.from, hello.incarnation, a.connection.socket.remoteAddress ?? '')
+    if (isNewIncarnation)
+      this.options.started(hello.from, hello.incarnation, a.connection.socket.remoteAddress ?? '')
     this.options.writer.writeUnstamped(a.connection, WELCOME, hello.from)
   }
 
@@ -289,7 +311,9 @@ export class Acceptor {
         (hello.incarnation === last.incarnation && hello.dial <= last.dial))
     if (older) return { code: 'superseded', message: 'a newer connection already exists' }
     const nowMs = this.options.now()
-    const rivals = this.rivals(hello).filter((r) => nowMs - r.connection.lastContactMs <= this.options.deadAfterMs)
+    const rivals = this.rivals(hello).filter(
+      (r) => nowMs - r.connection.lastContactMs <= this.options.deadAfterMs,
+    )
     const nonce = hello.life?.nonce ?? ''
     const alive = rivals.some((r) => r.aliveForNonce === nonce)
     const rejection = this.options.admit(hello, rivals.length === 0 ? null : { alive })

@@ -3,7 +3,12 @@
 
 import { connect, type LookupFunction, type Socket } from 'node:net'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
-import { certificateClientOptions, type MemberName, rootOf, verifyPeerCertificate } from './auth/certificates.ts'
+import {
+  certificateClientOptions,
+  type MemberName,
+  rootOf,
+  verifyPeerCertificate,
+} from './auth/certificates.ts'
 import { rejectionFrame } from './frames/frame-body.ts'
 import { pskClientOptions, isWrongKey, usedPsk } from './auth/psk.ts'
 import type { DialFailure, DialRoute, CredentialId, Security } from './auth/security.ts'
@@ -80,7 +85,9 @@ const failureOf = (error: Error, { address, auth }: DialRoute): DialFailure => {
   const at = addressText(address)
   if (auth === 'certificate' && isWrongKey(error))
     return {
-      ...{ wrongKey: false, certificate: true, otherPort: true },
+      wrongKey: false,
+      certificate: true,
+      otherPort: true,
       message: `${at} accepts only the network key, not certificates`,
     }
   if (isWrongKey(error)) return { wrongKey: true, message: 'wrong network key' }

@@ -34,7 +34,11 @@ export class RejectionLog {
     atMs: number,
   ): void {
     const dial = {
-      ...{ from, message, outgoing, wrongKey, certificate },
+      from,
+      message,
+      outgoing,
+      wrongKey,
+      certificate,
       name: NAME.test(name) ? name : '',
       key: KEY.exec(identity)?.[1] ?? '',
     }

@@ -70,7 +70,8 @@ export class TcpTransport implements ClusterTransport {
     this.digest = clusterDigest(self.clusterId)
     this.lastCheckMs = now()
     this.acceptor = new Acceptor({
-      ...{ security, rejections: this.rejections },
+      security,
+      rejections: this.rejections,
       writer: this.writer,
       now,
       countersOf: (member) => this.connections.get(member)?.counters ?? null,
@@ -198,7 +199,8 @@ export class TcpTransport implements ClusterTransport {
     const connection = this.connections.get(member)
     if (connection === undefined) return false
     connection.setFault(fault)
-    if (fault?.cut === 'in' || fault?.cut === 'both') this.acceptor.drop(member, 'blocked by an injected fault')
+    if (fault?.cut === 'in' || fault?.cut === 'both')
+      this.acceptor.drop(member, 'blocked by an injected fault')
     return true
   }
 
@@ -227,7 +229,11 @@ export class TcpTransport implements ClusterTransport {
   /**
    * Records an outgoing connection that failed because of a different network key or a rejected certificate.
    */
-  onUntrusted({ message, wrongKey, certificate = false }: DialFailure, connection: DialRoute, name: string): void {
+  onUntrusted(
+    { message, wrongKey, certificate = false }: DialFailure,
+    connection: DialRoute,
+    name: string,
+  ): void {
     const identity = typeof connection.auth === 'string' ? '' : connection.auth.identity
     const dial = { from: addressText(connection.address), name, identity, message }
     this.rejections.add({ ...dial, outgoing: true, wrongKey, certificate }, this.options.now())
@@ -262,7 +268,8 @@ export class TcpTransport implements ClusterTransport {
   }
 
   private createConnections(peer: Peer): PeerConnections {
-    const { security, lookup, now, random, keepaliveMs, maxMissedKeepalives, emptyAppendDelayMs, receiver } = this.options
+    const { security, lookup, now, random, keepaliveMs, maxMissedKeepalives, emptyAppendDelayMs, receiver } =
+      this.options
     const connection: PeerConnections = new PeerConnections(peer, {
       writer: this.writer,
       clock: this.clock,

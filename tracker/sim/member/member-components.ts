@@ -29,7 +29,8 @@ export const feedOf = (
     now: () => swarm.timeMs,
     timeMs: () => swarm.timeMs,
     lastBatch: (member) => swarm.lastBatch(member),
-    pendingBootstrapEntry: () => (isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord)),
+    pendingBootstrapEntry: () =>
+      isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord),
   })
 
 /** Requested member numbers: a free one, one that is taken, and one requested by two members. */
@@ -48,7 +49,11 @@ export const memberReportsOf = (
     send: (to, body) => network.keepalive(0, to, body),
     onObservedAddress: (met) => network.record(met),
     ownReport: () => ({
-      ...{ version: '', applied: member.replica.applied, diskBytes: 0, control: '', agrees: 0 },
+      version: '',
+      applied: member.replica.applied,
+      diskBytes: 0,
+      control: '',
+      agrees: 0,
       number: DESIRED_NUMBERS[identity.name] ?? 0,
       met: network.moved().slice(0, MAX_OBSERVED_ADDRESSES),
       lives: incarnations.toReport(log.syncedBatch),

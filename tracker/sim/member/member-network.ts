@@ -274,17 +274,15 @@ export class SimulatedNetwork {
         ? null
         : admitted
     const hello = {
-      ...{
-        clusterId: '',
-        from: id,
-        to: this.id,
-        name,
-        address,
-        channel: 0,
-        level: clusterVersion,
-        incarnation,
-        dial: 1,
-      },
+      clusterId: '',
+      from: id,
+      to: this.id,
+      name,
+      address,
+      channel: 0,
+      level: clusterVersion,
+      incarnation,
+      dial: 1,
       ...(start === undefined || known ? {} : { life: start }),
     }
     const rival = other === null ? null : { alive: other.aliveForNonce === start?.nonce }
@@ -293,8 +291,7 @@ export class SimulatedNetwork {
       const shouldNotify =
         INCARNATION_CODES.includes(rejection.code) ||
         (rejection.code === 'removed member' && from !== environment.number)
-      if (shouldNotify)
-        this.datagram(from, REJECTIONS, { kind: 'refused', rejection, nonce: start?.nonce })
+      if (shouldNotify) this.datagram(from, REJECTIONS, { kind: 'refused', rejection, nonce: start?.nonce })
       if (rejection.code === 'held' && other !== null && start !== undefined)
         this.datagram(other.number, PINGS, { kind: 'ping', nonce: start.nonce })
       return false

@@ -13,7 +13,11 @@ import { type Bootstrap, firstDirectory } from '../../replica/membership/bootstr
 import { MembershipController } from '../../replica/membership/controller.ts'
 import { checkAdmission, idsOf } from '../../replica/directory/directory.ts'
 import { admitClusterVersion } from '../../replica/membership/cluster-version.ts'
-import { admitIncarnation, IncarnationRegistry, IncarnationRejected } from '../../replica/directory/incarnations.ts'
+import {
+  admitIncarnation,
+  IncarnationRegistry,
+  IncarnationRejected,
+} from '../../replica/directory/incarnations.ts'
 import { MembersMachine } from '../../replica/directory/members-machine.ts'
 import type { MembershipRequest } from '../../replica/membership/requests.ts'
 import { restoreSnapshot } from '../../replica/ready-loop/snapshots.ts'
@@ -29,7 +33,13 @@ import { numberOfAddress } from '../host.ts'
 import { simulatedBootstrap } from '../bootstrap.ts'
 import { canaryIncarnation, canaryLog, canaryRejection } from '../canaries.ts'
 import { feedOf, memberReportsOf, viewOf } from './member-components.ts'
-import { type Frame, KEEPALIVE_MS, type Member, MAX_MISSED_KEEPALIVES, type NodeEnvironment } from '../host.ts'
+import {
+  type Frame,
+  KEEPALIVE_MS,
+  type Member,
+  MAX_MISSED_KEEPALIVES,
+  type NodeEnvironment,
+} from '../host.ts'
 import { leaderTurn } from '../restores.ts'
 import { observedMachine } from './observed-machine.ts'
 
@@ -169,7 +179,10 @@ class SimulatedMember implements Member {
   private async run(): Promise<void> {
     const { environment, network, swarm } = this
     environment.control.setState(STARTING)
-    const log = canaryLog(environment.canary, await openLog(environment.disk, { group: 0, allowUnsyncedWrites: false }))
+    const log = canaryLog(
+      environment.canary,
+      await openLog(environment.disk, { group: 0, allowUnsyncedWrites: false }),
+    )
     this.log = log
     this.bootstrap = simulatedBootstrap(
       environment,
@@ -196,7 +209,12 @@ class SimulatedMember implements Member {
     this.incarnations = new IncarnationRegistry(identity.memberId, startCount, log.incarnations)
     this.feed = feedOf(environment, swarm, identity, incarnation, () => this.isBootstrapped())
     const draining = (): boolean => false
-    this.roster = new Roster({ members, draining, clusterVersion: () => environment.store.clusterVersion, standaloneNumber: 0 })
+    this.roster = new Roster({
+      members,
+      draining,
+      clusterVersion: () => environment.store.clusterVersion,
+      standaloneNumber: 0,
+    })
     const member = this.makeMember(identity, incarnation, log, members)
     this.member = member
     this.controller = new MembershipController({
@@ -264,15 +282,26 @@ class SimulatedMember implements Member {
       {
         // Capture the group's handle, so that it can be destroyed when the process ends.
         core: { ...environment.core, create: (options) => (this.handle = environment.core.create(options)) },
-        ...{ group: 0, id: identity.memberId, incarnation, log, machine, feed: this.feed!, transport: network },
+        group: 0,
+        id: identity.memberId,
+        incarnation,
+        log,
+        machine,
+        feed: this.feed!,
+        transport: network,
         snapshots: {
           offer: (to, message) => {
             if (environment.canary !== 'sends-no-snapshots') this.transfers!.offer(to, message)
           },
           onSnapshotMessage: (from, message) => this.transfers!.onSnapshotMessage(from, message),
         },
-        ...{ keepaliveMs: KEEPALIVE_MS, maxMissedKeepalives: MAX_MISSED_KEEPALIVES, lingerMs: LINGER_MS, requestTimeoutMs: COMMIT_TIMEOUT_MS },
-        ...{ allowUnsyncedWrites: false, snapshotLogBytes: environment.snapshotLogBytes, preferHighest: environment.preferHighest },
+        keepaliveMs: KEEPALIVE_MS,
+        maxMissedKeepalives: MAX_MISSED_KEEPALIVES,
+        lingerMs: LINGER_MS,
+        requestTimeoutMs: COMMIT_TIMEOUT_MS,
+        allowUnsyncedWrites: false,
+        snapshotLogBytes: environment.snapshotLogBytes,
+        preferHighest: environment.preferHighest,
         isFirstStart: incarnation === 1 || environment.canary === 'votes-after-restart',
         clusterVersion: () => environment.store.clusterVersion,
         preference: (id) => this.roster!.preference(id),
@@ -311,7 +340,8 @@ class SimulatedMember implements Member {
         const report = reports!.receive(frame)
         const { leader, term } = replica.status
         const by = frame.from === leader && frame.term === term ? { id: leader, term } : null
-        if (report !== null) for (const id of incarnations!.mergeReport(report.lives, by)) network.disconnectIncoming(id)
+        if (report !== null)
+          for (const id of incarnations!.mergeReport(report.lives, by)) network.disconnectIncoming(id)
         member.receive(frame, clock.now())
       },
       received: () => this.wakeAfter(() => this.publish()),
@@ -358,7 +388,10 @@ class SimulatedMember implements Member {
     this.environment.observer.onMemberRemoved(id, this.configurationIndex)
   }
 
-  private eventLoopOptions(log: LogStore, member: ReplicaMember<PendingRingBatch>): Parameters<typeof runEventLoop>[0] {
+  private eventLoopOptions(
+    log: LogStore,
+    member: ReplicaMember<PendingRingBatch>,
+  ): Parameters<typeof runEventLoop>[0] {
     const { clock } = this.environment
     return {
       member,

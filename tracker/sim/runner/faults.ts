@@ -116,7 +116,8 @@ export class Faults {
     this.weights = plan.kinds.flatMap((kind) => new Array<Fault>(FAULTS[kind]).fill(kind))
     this.copies = plan.kinds.some((k) => k === 'rollBack' || k === 'duplicate')
       ? new Copies({
-          ...{ cluster, random },
+          cluster,
+          random,
           isFaultFree: () => this.active === 0,
           stopped: () => this.stopped,
           canLose: (number) => this.canLose(number),

@@ -77,11 +77,25 @@ class FloodClient implements SimulatedClient {
     const transactionId = transactionOf(this.number, ++this.requests)
     const peer = peerName(false, [address], 0, port)
     const of = { swarms: [firstWord(infoHash)], peer, v6: false, leave: false, seeder: left === 0n }
-    this.world.checkers.registerRequest({ transaction: transactionId, kind: 'announce', ...of, isFlood: this.isFlood })
+    this.world.checkers.registerRequest({
+      transaction: transactionId,
+      kind: 'announce',
+      ...of,
+      isFlood: this.isFlood,
+    })
     const from = { family: 4, address: [address], port } as const
     const request: Request = {
-      ...{ kind: 'announce', connectionId: 0n, transactionId, infoHash, peerId, event, left },
-      ...{ downloaded: 0n, uploaded: 0n, ip: 0, numWant: 200 },
+      kind: 'announce',
+      connectionId: 0n,
+      transactionId,
+      infoHash,
+      peerId,
+      event,
+      left,
+      downloaded: 0n,
+      uploaded: 0n,
+      ip: 0,
+      numWant: 200,
       // Key 0 skips the lookup for a moved peer, which makes the flood faster to simulate.
       key: this.isFlood ? 0 : address ^ port,
       // Swap the bytes, because the checkers read ports in memory order.
@@ -146,10 +160,23 @@ export type FloodOutcome = {
 export const flood = async (seed: number, source: keyof typeof SOURCES): Promise<FloodOutcome> => {
   const random = new Random(seed)
   const cluster = new Cluster({
-    ...{ seed: random.word(), members: 3, maxVoters: 3, clients: 10, swarms: 4, pauseMs: 2000 },
-    ...{ expires: false, upgrades: false, preferHighest: false, canary: null, print: null },
-    ...{ snapshotLogBytes: 64 * 1024, diskSpeed: { syncMs: 1, syncJitterMs: 0.1 }, drift: 0.005 },
-    ...{ changesPerSecond: THRESHOLD, start: startMember, core: await coreFor(random.fork()) },
+    seed: random.word(),
+    members: 3,
+    maxVoters: 3,
+    clients: 10,
+    swarms: 4,
+    pauseMs: 2000,
+    expires: false,
+    upgrades: false,
+    preferHighest: false,
+    canary: null,
+    print: null,
+    snapshotLogBytes: 64 * 1024,
+    diskSpeed: { syncMs: 1, syncJitterMs: 0.1 },
+    drift: 0.005,
+    changesPerSecond: THRESHOLD,
+    start: startMember,
+    core: await coreFor(random.fork()),
   })
   const { clock, checkers, infoHashes } = cluster
   const pass = (ms: number): Promise<void> => {
@@ -161,7 +188,10 @@ export const flood = async (seed: number, source: keyof typeof SOURCES): Promise
 
   const neighbors = new FloodClient(cluster, 1001, false)
   const peers = Array.from({ length: NEIGHBORS }, (_, i) => ({
-    ...{ address: 0x01010132, port: 1000 + i, peerId: random.bytes(20), left: 1000n },
+    address: 0x01010132,
+    port: 1000 + i,
+    peerId: random.bytes(20),
+    left: 1000n,
     infoHash: infoHashes[i % infoHashes.length]!,
   }))
   const coming = every(clock, ARRIVAL_MS / NEIGHBORS, (n) => {

@@ -5,7 +5,16 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { DETAILS, HAS_PASSKEY, IPV6, LEAVE, PUT, STARTED, WORD_DETAILS, WORD_PASSKEY } from '../table/change.ts'
+import {
+  DETAILS,
+  HAS_PASSKEY,
+  IPV6,
+  LEAVE,
+  PUT,
+  STARTED,
+  WORD_DETAILS,
+  WORD_PASSKEY,
+} from '../table/change.ts'
 import { addEntry, revokeEntry } from './credential-entry.ts'
 import { credentialNamed } from './credentials.ts'
 import { BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from '../entries/entry.ts'
@@ -16,8 +25,14 @@ import { rehashTable, tableOf } from '../machine/backup-conversion.ts'
 import { Store } from '../table/store.ts'
 
 const LIMITS: Limits = {
-  ...{ torrents: 256, extensions: 256, pages4: 64, pages6: 64, pagesTags: 64, directoryWords: 4096 },
-  ...{ access: 16, details: true },
+  torrents: 256,
+  extensions: 256,
+  pages4: 64,
+  pages6: 64,
+  pagesTags: 64,
+  directoryWords: 4096,
+  access: 16,
+  details: true,
 }
 const NO_EVENTS = { onPart() {}, onBatch() {} }
 const PASSKEYS = ['anna', 'ben']
@@ -63,7 +78,9 @@ class World {
   }
 
   report(client: Client, reports: Report, hash: number, flags: number, kind = PUT): void {
-    this.apply.apply(batchEntry(this.timeMs, [this.proposeBatch(7, ++this.batch, client, reports, hash, flags, kind)]))
+    this.apply.apply(
+      batchEntry(this.timeMs, [this.proposeBatch(7, ++this.batch, client, reports, hash, flags, kind)]),
+    )
   }
 
   /** Returns the batch that a member proposes when it receives this announce. */
@@ -211,7 +228,11 @@ test('one passkey cannot use up the accounts that other passkeys need', () => {
   const maxAccounts = accountHeads(LIMITS)
   const start = { down: 0, up: 0, left: 1 }
   const client = (passkey: string, number: number): Client => ({
-    ...{ passkey, number, hashes: [1], peerId: number, reports: [] },
+    passkey,
+    number,
+    hashes: [1],
+    peerId: number,
+    reports: [],
   })
   for (let n = 1; n <= maxAccounts; n++) world.report(client('anna', n), start, n % 100, STARTED)
   world.report(client('ben', maxAccounts + 1), start, 1, STARTED)
@@ -226,7 +247,11 @@ test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no 
   const world = new World()
   const start = { down: 0, up: 0, left: 1 }
   const client = (passkey: string, number: number): Client => ({
-    ...{ passkey, number, hashes: [1], peerId: number, reports: [] },
+    passkey,
+    number,
+    hashes: [1],
+    peerId: number,
+    reports: [],
   })
   // Cover a small swarm, which is scanned, and a large one, which has a tag index.
   for (let n = 1; n <= 600; n++) {
@@ -249,7 +274,11 @@ test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no 
 test("when two replicas admit a passkey's last client concurrently, the first in the log wins", () => {
   const start = { down: 0, up: 0, left: 1 }
   const client = (number: number): Client => ({
-    ...{ passkey: 'ben', number, hashes: [1], peerId: number, reports: [] },
+    passkey: 'ben',
+    number,
+    hashes: [1],
+    peerId: number,
+    reports: [],
   })
   const last = [(world: World) => world.proposeBatch(8, 1, client(200), start, 1, STARTED)]
   last.push((world) => world.proposeBatch(9, 1, client(201), start, 1, STARTED))

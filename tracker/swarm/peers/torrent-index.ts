@@ -137,7 +137,7 @@ export function rehashIndex(store: Store): (whileLocked: () => void) => void {
     while (fresh[slot] !== 0) slot = (slot + 1) & (base - 1)
     fresh[slot] = number + 1
   }
-  return (temporary) => {
+  return (whileLocked) => {
     Atomics.add(c, C_INDEX_SEQUENCE, 1)
     // If a resize was in progress, clear the old table too.
     const from = c[C_INDEX_OLD] === 0 ? base : 2 ** c[C_INDEX_OLD]!

@@ -90,7 +90,10 @@ test('the creator distributes the record and starts once all members have it', (
   const initialMembers = ['r0', 'r1', 'r2'].map((name, i) => ({ name, id: i + 5 }))
   const forming: Identity = { ...identity, initialMembers, phase: 'forming' }
   const has: ProbeResult = { kind: 'forming', clusterId: 'c1' }
-  const next = (name: string, probeResults: Record<string, ProbeResult>): ReturnType<typeof nextBootstrapStep> =>
+  const next = (
+    name: string,
+    probeResults: Record<string, ProbeResult>,
+  ): ReturnType<typeof nextBootstrapStep> =>
     nextBootstrapStep({
       identity: { ...forming, name },
       name,
@@ -117,7 +120,10 @@ test('a record is accepted only by a listed member that is empty or has one from
     return typeof taken === 'string' ? taken : `${taken.memberId} ${taken.phase}`
   }
   const mine = (clusterId: string, first: string, phase?: 'forming'): Identity => ({
-    ...{ ...identity, name: 'r1', clusterId, initialMembers: [{ name: first, id: 1 }] },
+    ...identity,
+    name: 'r1',
+    clusterId,
+    initialMembers: [{ name: first, id: 1 }],
     ...(phase === undefined ? {} : { phase }),
   })
   assert.equal(take('r1', null), '6 forming')

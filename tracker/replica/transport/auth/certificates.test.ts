@@ -14,7 +14,10 @@ import { CA_REMOVAL_GRACE_MS, type Certificates, type Credentials, nextRoute, ro
 
 const usesCertificate = (pem: Pem | (() => Pem), required = false, key = KEY): { security: Credentials } => {
   const certificates: Certificates = {
-    ...{ pem: typeof pem === 'function' ? pem : () => pem, port: 0, portOffset: 0, required },
+    pem: typeof pem === 'function' ? pem : () => pem,
+    port: 0,
+    portOffset: 0,
+    required,
   }
   return { security: { ...ring(key), certificates } }
 }
@@ -57,7 +60,11 @@ test('members that accept both methods connect by key and switch to certificates
   ))
 
 test('members connect if they share at least one authentication method', async () => {
-  const kinds = (name: string) => [{}, usesCertificate(replicaPem(name)), usesCertificate(replicaPem(name), true)]
+  const kinds = (name: string) => [
+    {},
+    usesCertificate(replicaPem(name)),
+    usesCertificate(replicaPem(name), true),
+  ]
   for (const [i, j] of [
     [0, 1],
     [1, 0],

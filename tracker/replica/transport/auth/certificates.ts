@@ -25,7 +25,9 @@ const COMMON = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', ciphers: 'TLS_AES
 /** Returns options for `tls.createServer`, and for `setSecureContext` after a reload. */
 export const certificateServerOptions = ({ cert, key, ca }: Pem): TlsOptions => ({
   ...COMMON,
-  ...{ cert, key, ca },
+  cert,
+  key,
+  ca,
   secureOptions: constants.SSL_OP_NO_TICKET,
   requestCert: true,
   // Certificates are verified after the handshake, so that a rejected client can be told why.
