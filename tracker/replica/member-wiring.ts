@@ -67,7 +67,7 @@ export const votersOf = ({ voters, votersOutgoing }: ConfState): number[] => [
 ]
 
 export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: Hooks): MemberComponents<T> {
-  const { id, incarnation, feed, transport, group, keepaliveMs } = options
+  const { id, feed, transport, group, keepaliveMs } = options
   const { events, isTooOld } = hooks
   const preference = options.preference ?? ((member: number) => member)
   const linger = new Linger(options.lingerMs)
@@ -91,40 +91,10 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
     onVoteGranted: () => candidacy.election.postpone(hooks.now(), votersOf(replica.confState).length),
     releaseLease,
   })
-  const sendBatch = (to: number, number: number, section: Uint8Array): boolean =>
-    transport.sendBatch(group, to, incarnation, number, section)
-  const forwarder = new BatchForwarder({
-    id,
-    incarnation,
-    feed,
-    linger,
-    send: sendBatch,
-    resendAfterMs: keepaliveMs,
-    onForeignBatch: (batchIncarnation, number) =>
-      hooks.rejectIncarnation(foreignBatchMessage(batchIncarnation, number)),
-  })
-  const batcher: LeaderBatcher<T> = new LeaderBatcher({
-    id,
-    incarnation,
-    feed,
-    linger,
-    forwarder,
-    isPaused: () => hooks.joint().inProgress !== null,
-    hasUncommitted: () => replica.status.commit < replica.status.lastIndex,
-    sendRejection: (to, batchIncarnation, number) =>
-      transport.sendNotice(group, to, batchIncarnation, number, NOTICE_REJECTED),
-    onLeading: hooks.onLeadershipChange,
-    term: () => replica.status.term,
-  })
+  const { forwarder, batcher } = wireBatching(options, hooks, linger, () => replica)
   const replica: Replica = new Replica(
     {
-      core: options.core,
-      group,
-      id,
-      log: options.log,
-      machine: options.machine,
-      allowUnsyncedWrites: options.allowUnsyncedWrites,
-      snapshotLogBytes: options.snapshotLogBytes,
+      ...options,
       tickMs,
       electionTicks,
       heartbeatTicks: HEARTBEAT_TICKS,
@@ -176,6 +146,44 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
     leadershipTransfers,
     diskStall,
   }
+}
+
+/**
+ * Creates the components that send this member's batches to the leader and, as leader, propose all batches.
+ */
+function wireBatching<T>(
+  options: MemberOptions<T>,
+  hooks: Hooks,
+  linger: Linger,
+  replica: () => Replica,
+): Pick<MemberComponents<T>, 'forwarder' | 'batcher'> {
+  const { id, incarnation, feed, transport, group, keepaliveMs } = options
+  const sendBatch = (to: number, number: number, section: Uint8Array): boolean =>
+    transport.sendBatch(group, to, incarnation, number, section)
+  const forwarder = new BatchForwarder({
+    id,
+    incarnation,
+    feed,
+    linger,
+    send: sendBatch,
+    resendAfterMs: keepaliveMs,
+    onForeignBatch: (batchIncarnation, number) =>
+      hooks.rejectIncarnation(foreignBatchMessage(batchIncarnation, number)),
+  })
+  const batcher = new LeaderBatcher({
+    id,
+    incarnation,
+    feed,
+    linger,
+    forwarder,
+    isPaused: () => hooks.joint().inProgress !== null,
+    hasUncommitted: () => replica().status.commit < replica().status.lastIndex,
+    sendRejection: (to, batchIncarnation, number) =>
+      transport.sendNotice(group, to, batchIncarnation, number, NOTICE_REJECTED),
+    onLeading: hooks.onLeadershipChange,
+    term: () => replica().status.term,
+  })
+  return { forwarder, batcher }
 }
 
 const sourceOf = <T>(

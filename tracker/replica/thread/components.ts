@@ -92,7 +92,7 @@ export async function createComponents(
   opened: OpenedReplica,
   loop: LoopCallbacks,
 ): Promise<ReplicaComponents> {
-  const { options, log, core, identity, directory, network } = opened
+  const { options, log, identity, directory, network } = opened
   const store = new Store(opened.buffers)
   let wasBootstrapped = false
   const isBootstrapped = (): boolean => {
@@ -125,7 +125,41 @@ export async function createComponents(
   const roster = newRoster(opened, members, store, reports)
   const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
   const maxMissedKeepalives = options.cluster?.maxMissedKeepalives ?? DEFAULT_MISSED_KEEPALIVES
-  const member: Member<PendingRingBatch> = new Member(
+  const base = {
+    ...opened,
+    loop,
+    incarnation,
+    keepaliveMs,
+    maxMissedKeepalives,
+    store,
+    swarm,
+    members,
+    roster,
+    feed,
+    reports,
+    incarnations,
+  }
+  const member: Member<PendingRingBatch> = newMember(base, () => parts)
+  const controller = newMembershipController(opened, () => parts)
+  const transfers = network === null ? null : newTransfers(opened, network, member, loop)
+  const control = new Control(options.control)
+  const relay = new WebSocketRelay(options.relays, network, { id: identity.memberId, incarnation })
+  const parts: ReplicaComponents = { ...base, control, member, controller, transfers, relay, isBootstrapped }
+  if (network !== null) connect(parts, network)
+  return parts
+}
+
+/** Creates the member. Its callbacks call `parts` only after all components exist. */
+function newMember(
+  base: Omit<
+    ReplicaComponents,
+    'control' | 'member' | 'controller' | 'transfers' | 'relay' | 'isBootstrapped'
+  >,
+  parts: () => ReplicaComponents,
+): Member<PendingRingBatch> {
+  const { options, core, identity, log, network, loop, incarnation, keepaliveMs, maxMissedKeepalives } = base
+  const { store, members, roster, feed, reports, incarnations } = base
+  return new Member(
     {
       core,
       group: 0,
@@ -138,8 +172,8 @@ export async function createComponents(
       maxMissedKeepalives,
       transport: network?.transport ?? NULL_TRANSPORT,
       snapshots: {
-        offer: (to, m) => transfers?.offer(to, m),
-        onSnapshotMessage: (from, m) => transfers?.onSnapshotMessage(from, m),
+        offer: (to, m) => parts().transfers?.offer(to, m),
+        onSnapshotMessage: (from, m) => parts().transfers?.onSnapshotMessage(from, m),
       },
       lingerMs: options.lingerMs,
       requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
@@ -149,45 +183,19 @@ export async function createComponents(
       clusterVersion: () => store.clusterVersion,
       preference: (id) => roster.preference(id),
       preferHighest: options.cluster?.preferHighest ?? false,
-      leadsByRequest: () => reports.wasTransferTarget(member.term),
+      leadsByRequest: () => reports.wasTransferTarget(parts().member.term),
       onLeaseReleased: () => loop.received(),
-      onLeading: (leads) => {
+      onLeading: (isLeader) => {
         incarnations.onLeadershipChange(
-          leads,
+          isLeader,
           (id, nonce) => network?.transport.isConnected(id, nonce) ?? false,
         )
-        if (!leads) transfers?.retainOnly(null)
+        if (!isLeader) parts().transfers?.retainOnly(null)
       },
-      onConfState: (confState, entry) => configured(parts, confState, entry),
+      onConfState: (confState, entry) => configured(parts(), confState, entry),
     },
     monotonicMs(),
   )
-  const controller = newMembershipController(opened, () => parts)
-  const transfers = network === null ? null : newTransfers(opened, network, member, loop)
-  const control = new Control(options.control)
-  const relay = new WebSocketRelay(options.relays, network, { id: identity.memberId, incarnation })
-  const parts: ReplicaComponents = {
-    ...opened,
-    loop,
-    incarnation,
-    keepaliveMs,
-    maxMissedKeepalives,
-    control,
-    store,
-    swarm,
-    members,
-    roster,
-    feed,
-    member,
-    controller,
-    reports,
-    incarnations,
-    transfers,
-    relay,
-    isBootstrapped,
-  }
-  if (network !== null) connect(parts, network)
-  return parts
 }
 
 const newFeed = (

@@ -13,6 +13,7 @@ import type { MembershipRequest } from '../membership/requests.ts'
 import type { Pem } from '../transport/auth/certificates.ts'
 import type { Fault } from '../transport/frames/types.ts'
 import type {
+  DisplayEvent,
   FailureKind,
   LocalFault,
   ReplicaCommandBody,
@@ -20,7 +21,6 @@ import type {
   ReplicaResponses,
   ReplicaStatus,
   ReplicaThreadEvent,
-  DisplayEvent,
 } from './common/messages.ts'
 
 /**
@@ -160,20 +160,7 @@ export const openReplica = ({
     store,
     serving: serving.promise,
     failed: failed.promise,
-    status: () => send({ kind: 'status' }),
-    propose: (entry) => send({ kind: 'propose', entry }),
-    publish: (record) => send({ kind: 'publish', record }),
-    snapshot: () => send({ kind: 'snapshot' }),
-    members: (request) => send({ kind: 'members', request }),
-    events: (since) => send({ kind: 'events', since }),
-    note: (detail, replicate) => void send({ kind: 'note', detail, replicate }).catch(() => {}),
-    fault: (member, fault) => send({ kind: 'fault', member, fault }),
-    injectLocalFault: (fault) => {
-      control.resume()
-      return send({ kind: 'localFault', fault })
-    },
-    drain: (on) => send({ kind: 'drain', on }),
-    backup: () => streamBackup(send),
+    ...commandMethods(send, control),
     removed: () => lastMessages.removed,
     incarnationRejected: () => lastMessages.incarnationRejected,
     stop: async ({ purge }) => {
@@ -220,6 +207,27 @@ export const openReplica = ({
   })
   return opened.promise.then((replica) => inHugePages(replica, ended.promise))
 }
+
+/** Returns the handle's methods that each send one command to the replica thread. */
+const commandMethods = (
+  send: SendCommand,
+  control: Control,
+): Omit<ReplicaHandle, 'store' | 'serving' | 'failed' | 'removed' | 'incarnationRejected' | 'stop'> => ({
+  status: () => send({ kind: 'status' }),
+  propose: (entry) => send({ kind: 'propose', entry }),
+  publish: (record) => send({ kind: 'publish', record }),
+  snapshot: () => send({ kind: 'snapshot' }),
+  members: (request) => send({ kind: 'members', request }),
+  events: (since) => send({ kind: 'events', since }),
+  note: (detail, replicate) => void send({ kind: 'note', detail, replicate }).catch(() => {}),
+  fault: (member, fault) => send({ kind: 'fault', member, fault }),
+  injectLocalFault: (fault) => {
+    control.resume()
+    return send({ kind: 'localFault', fault })
+  },
+  drain: (on) => send({ kind: 'drain', on }),
+  backup: () => streamBackup(send),
+})
 
 /** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
 async function inHugePages(replica: ReplicaHandle, ended: Promise<void>): Promise<ReplicaHandle> {
