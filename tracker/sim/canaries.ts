@@ -141,7 +141,7 @@ export const canaryAnnouncer = (canary: Canary | null, store: Store, seed: numbe
   canary === 'skips-event-commit' ? new TableTrustingAnnouncer(store, seed) : new Announcer(store, seed)
 
 /**
- * believes-its-table: skips changes that look redundant in the local table, which is wrong on a lagging
+ * skips-event-commit: skips changes that look redundant in the local table, which is wrong on a lagging
  * follower.
  */
 class TableTrustingAnnouncer extends Announcer {

@@ -161,7 +161,7 @@ test('a directory written with lmdb is left unchanged, and the error says how to
     const files = { FORMAT: `${FORMAT} lmdb\n`, owner: 'process 1\n', mark: 'mark' }
     for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text)
     await assert.rejects(openLog(levelDisk(dir), OPTIONS), {
-      name: 'LogFormat',
+      name: 'LogFormatUnsupported',
       message: /--log-store lmdb.*replace this member.*snapshot save.*snapshot restore/,
     })
     const after = (await readdir(dir)).map(async (name) => [name, await readFile(join(dir, name), 'utf8')])

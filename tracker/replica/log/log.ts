@@ -147,7 +147,7 @@ export class LogLocked extends Error {
 
 /** The directory was written by another version or for another store. */
 export class LogFormatUnsupported extends Error {
-  override readonly name = 'LogFormat'
+  override readonly name = 'LogFormatUnsupported'
 }
 
 /** A write did not reach the disk. The log accepts no writes until `recover` succeeds. */

@@ -274,14 +274,14 @@ async function* chunksOf(items: AsyncIterable<BackupHeader | Uint8Array>): Async
 /** Yields a copy of a backup with transformed chunks and bootstrap record. */
 export async function* rewriteBackup(
   pieces: AsyncIterable<Uint8Array>,
-  bootstrapRecord: (bootstrapRecord: unknown) => unknown,
+  convertBootstrapRecord: (bootstrapRecord: unknown) => unknown,
   convertChunks: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
   const items = itemsOf(pieces)
   const first = await items.next()
   if (first.done === true || first.value instanceof Uint8Array) throw new BackupDamaged('the file is empty')
   yield* backupWithChecksum(
-    { ...first.value, birth: bootstrapRecord(first.value.birth) },
+    { ...first.value, birth: convertBootstrapRecord(first.value.birth) },
     convertChunks(chunksOf(items)),
   )
 }

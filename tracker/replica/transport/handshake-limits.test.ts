@@ -8,43 +8,43 @@ import { HandshakeLimiter, KnownNetworks, networkOf } from './handshake-limits.t
 const LIMITS = { max: 4, maxPerNetwork: 3, timeoutMs: 60_000 }
 
 function setUp(known: readonly string[] = []) {
-  const away: string[] = []
+  const evictions: string[] = []
   const networks = new KnownNetworks(2)
   for (const address of known) networks.add(address)
   const limiter = new HandshakeLimiter<string>(
     LIMITS,
-    (who) => away.push(who),
+    (who) => evictions.push(who),
     (network) => networks.has(network),
   )
-  return { away, strangers: limiter, come: (who: string, address: string) => limiter.add(who, address) }
+  return { evictions, limiter, connect: (who: string, address: string) => limiter.add(who, address) }
 }
 
 test('an address over its limit loses its own oldest connection', () => {
-  const { away, come, strangers: limiter } = setUp()
-  come('other', '10.0.0.2')
-  for (const n of [1, 2, 3, 4, 5]) come(`a${n}`, '10.0.0.1')
-  assert.deepEqual(away, ['a1', 'a2'])
+  const { evictions, connect, limiter } = setUp()
+  connect('other', '10.0.0.2')
+  for (const n of [1, 2, 3, 4, 5]) connect(`a${n}`, '10.0.0.1')
+  assert.deepEqual(evictions, ['a1', 'a2'])
   limiter.remove('a3')
-  come('a6', '10.0.0.1')
-  assert.deepEqual(away, ['a1', 'a2'])
+  connect('a6', '10.0.0.1')
+  assert.deepEqual(evictions, ['a1', 'a2'])
 })
 
 test('when the pool is full, the address with the most connections loses one', () => {
-  const { away, come } = setUp()
-  come('a1', '10.0.0.1')
-  for (const n of [1, 2, 3]) come(`b${n}`, '10.0.0.2')
-  come('c1', '10.0.0.3')
-  come('d1', '10.0.0.4')
-  come('e1', '10.0.0.5')
-  assert.deepEqual(away, ['b1', 'b2', 'a1'])
+  const { evictions, connect } = setUp()
+  connect('a1', '10.0.0.1')
+  for (const n of [1, 2, 3]) connect(`b${n}`, '10.0.0.2')
+  connect('c1', '10.0.0.3')
+  connect('d1', '10.0.0.4')
+  connect('e1', '10.0.0.5')
+  assert.deepEqual(evictions, ['b1', 'b2', 'a1'])
 })
 
 test('a flood from unknown addresses does not evict connections from known ones', () => {
-  const { away, come } = setUp(['10.0.0.9'])
-  come('member', '::ffff:10.0.0.9')
-  for (let n = 0; n < 100; n++) come(`s${n}`, `10.1.0.${n}`)
-  assert.equal(away.length, 96)
-  assert.ok(!away.includes('member'))
+  const { evictions, connect } = setUp(['10.0.0.9'])
+  connect('member', '::ffff:10.0.0.9')
+  for (let n = 0; n < 100; n++) connect(`s${n}`, `10.1.0.${n}`)
+  assert.equal(evictions.length, 96)
+  assert.ok(!evictions.includes('member'))
 })
 
 test('a connection that does not authenticate in time is evicted', (t) => {
