@@ -46,7 +46,7 @@ export const canaryLog = (canary: Canary | null, log: LogStore): LogStore => {
   })
 }
 
-/** welcomes-copies: incarnations that should be rejected are admitted. */
+/** admits-copies: incarnations that should be rejected are admitted. */
 export const canaryIncarnation = (canary: Canary | null, rejection: Rejection | null): Rejection | null =>
   canary === 'admits-copies' ? null : rejection
 
@@ -131,7 +131,7 @@ const NAME_BYTES = 16
 /** Probability of rejecting a dial. */
 const REJECTION_RATE = 0.001
 
-/** turns-members-away: randomly tells a member that it was removed. */
+/** rejects-members: randomly tells a member that it was removed. */
 export const canaryRejection = (canary: Canary | null, random: Random): Rejection | null =>
   canary === 'rejects-members' && random.chance(REJECTION_RATE)
     ? { code: 'removed member', message: 'injected by a canary' }

@@ -53,7 +53,7 @@ test('timed-out batches are abandoned once and still resolved', () => {
   assert.equal(b.applied(1, 1).length, 1)
 })
 
-test('flow and number round-trip through one integer', () => {
+test('epoch and number round-trip through one integer', () => {
   for (const [epoch, number] of [
     [0, 1],
     [65535, -1],
@@ -63,7 +63,7 @@ test('flow and number round-trip through one integer', () => {
     assert.deepEqual([epochOf(wireNumber(epoch, number)), numberOf(wireNumber(epoch, number))], [epoch, number])
 })
 
-test('a resent batch of a rejected flow is rejected again, across flow wraparound', () => {
+test('a resent batch of a rejected epoch is rejected again, across epoch wraparound', () => {
   const expected = new ExpectedBatches(1, () => ({ incarnation: 1, number: 4 }))
   for (let epoch = 65530; epoch < 65560; epoch++) {
     assert.equal(expected.classify(1, 9, 1, 5, epoch % 65536), 'accept')

@@ -113,7 +113,7 @@ const cluster = (c: Case): World => {
       ...(more.includes('kept') ? { learner: true } : {}),
       ...(option('number') === undefined ? {} : { number: Number(option('number')) }),
     })
-    desiredNumbers.set(id, Number(option('request-number') ?? 0))
+    desiredNumbers.set(id, Number(option('requested') ?? 0))
     if (kind === 'voter') voters.push(id)
     else learners.push(id)
     const silent = option('silent')
@@ -177,7 +177,7 @@ const requestOf = (c: Case): MembershipRequest => {
       name: c.args[0] ?? '',
       address: c.options.get('address') ?? `${c.args[0]}.example:5560`,
       ...(c.args.includes('learner') ? { learner: true } : {}),
-      ...(c.options.has('request-number') ? { number: integerOption(c, 'request-number') } : {}),
+      ...(c.options.has('requested') ? { number: integerOption(c, 'requested') } : {}),
     }
   if (c.command === 'remove') return { kind: 'remove', target: c.args[0]! }
   if (c.command === 'transfer') return { kind: 'transfer', to: c.args[0] ?? '' }

@@ -302,7 +302,7 @@ export class Replica {
     else snapshots.takeIfDue(nowMs, applied, confState)
   }
 
-  /** What the core says of itself now: after each step and each Ready. */
+  /** Reads the core's status. Called after each step and each Ready. */
   refreshStatus(nowMs: number): void {
     const status = this.options.core.status(this.handle)
     const leads = status.role === 'leader' && this.appliedTerm === status.term
