@@ -6,34 +6,38 @@ import { MAX_TARGET_BYTES } from './announce/query.ts'
 import { ANNOUNCE, SCRAPE } from './announce/tracker.ts'
 import { FastPathParser } from './fast-path.ts'
 
-const plain = new FastPathParser()
+const parser = new FastPathParser()
 const GET = 'GET /announce?a=b HTTP/1.1\r\nHost: t\r\n'
 
 test('parses a pipelined announce and scrape', () => {
   const text = `${GET}User-Agent: Transmission/4.0\r\nAccept-Encoding: gzip\r\n\r\nGET /scrape?c HTTP/1.1\r\nhost: t\r\nConnection: Close\r\n\r\n`
-  assert(plain.read(text, 0))
+  assert(parser.read(text, 0))
   assert.deepEqual(
-    [plain.kind, text.slice(plain.queryFrom, plain.queryEnd), plain.close],
+    [parser.kind, text.slice(parser.queryFrom, parser.queryEnd), parser.close],
     [ANNOUNCE, 'a=b', false],
   )
-  assert(plain.read(text, plain.next))
+  assert(parser.read(text, parser.next))
   assert.deepEqual(
-    [plain.kind, text.slice(plain.queryFrom, plain.queryEnd), plain.close],
+    [parser.kind, text.slice(parser.queryFrom, parser.queryEnd), parser.close],
     [SCRAPE, 'c', true],
   )
-  assert.equal(plain.next, text.length)
+  assert.equal(parser.next, text.length)
 })
 
 test('parses an HTTP/1.0 announce without Host, which closes the connection', () => {
-  assert(plain.read('GET /announce?a HTTP/1.0\r\n\r\n', 0))
-  assert(plain.close)
+  assert(parser.read('GET /announce?a HTTP/1.0\r\n\r\n', 0))
+  assert(parser.close)
+})
+
+test('accepts Content-Length: 0', () => {
+  assert(parser.read(`${GET}Content-Length: 0\r\n\r\n`, 0))
 })
 
 test('joins multiple X-Forwarded-For headers and resets the value for the next request', () => {
-  assert(plain.read(`${GET}X-Forwarded-For: 1.1.1.1\r\nx-forwarded-FOR:  2.2.2.2 \r\n\r\n`, 0))
-  assert.equal(plain.forwardedFor, '1.1.1.1,2.2.2.2')
-  assert(plain.read(`${GET}\r\n`, 0))
-  assert.equal(plain.forwardedFor, '')
+  assert(parser.read(`${GET}X-Forwarded-For: 1.1.1.1\r\nx-forwarded-FOR:  2.2.2.2 \r\n\r\n`, 0))
+  assert.equal(parser.forwardedFor, '1.1.1.1,2.2.2.2')
+  assert(parser.read(`${GET}\r\n`, 0))
+  assert.equal(parser.forwardedFor, '')
 })
 
 const others: readonly (readonly [string, string])[] = [
@@ -61,5 +65,5 @@ const others: readonly (readonly [string, string])[] = [
 ]
 for (const [name, text] of others)
   test(`leaves a GET to node:http: ${name}`, () => {
-    assert.equal(plain.read(text, 0), false)
+    assert.equal(parser.read(text, 0), false)
   })

@@ -76,6 +76,7 @@ export class FastPathParser {
     this.close = http10
     this.forwardedFor = ''
     let host = false
+    let contentLength = false
     for (let at = firstLine; ; ) {
       const end = text.indexOf('\r', at)
       if (end < 0 || text.charCodeAt(end + 1) !== LF) return false
@@ -103,7 +104,11 @@ export class FastPathParser {
             if (value === 'close') this.close = true
             // A persistent HTTP/1.0 connection needs a response header that the fast path does not write.
             else if (value !== 'keep-alive' || http10) return false
-          } else if (isHeader(text, at, colon, 'content-length')) return false
+          } else if (isHeader(text, at, colon, 'content-length')) {
+            // Some proxies add `Content-Length: 0` to a GET.
+            if (contentLength || text.slice(colon + 1, end) !== ' 0') return false
+            contentLength = true
+          }
           break
         case 0x78: // x
           if (isHeader(text, at, colon, 'x-forwarded-for')) {

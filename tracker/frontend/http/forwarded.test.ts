@@ -9,7 +9,7 @@ import { announce, get, hash, query, scrape, setUp } from './client.case.ts'
 const { port, front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.0.0.0/8'] })
 
 /** Headers that select the fast path or the slow path. */
-const PARSER_PATHS = { 'fast path': {}, 'slow path': { 'Content-Length': '0' } } as const
+const PARSER_PATHS = { 'fast path': {}, 'slow path': { Upgrade: 'h2c' } } as const
 
 const unusable: readonly (readonly [string, Record<string, string | string[]>])[] = [
   ['no header at all', {}],

@@ -222,7 +222,7 @@ test('omits the minimum interval when it is configured as 0', async (t) => {
 test('returns peers to a client with port 0 but does not store it', async (t) => {
   const setup = await setUp(t)
   await announce(setup, 1)
-  for (const headers of [{}, { 'Content-Length': '0' }]) {
+  for (const headers of [{}, { Upgrade: 'h2c' }]) {
     const portless = await announce(setup, 2, { port: 0 }, { headers: headers as Record<string, string> })
     assert.deepEqual([portless.incomplete, ports(portless)], [1, [7001]])
     assert.deepEqual(ports(await announce(setup, 2, { port: 0, event: 'stopped' })), [])
