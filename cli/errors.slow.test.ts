@@ -93,11 +93,7 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     ['skep ctl status --nonsense', 64, /unknown option '--nonsense'; skep ctl status --help/],
     [`skep ctl status --data-dir=${folder}/none`, 1, /no such file.* --network-key-file/],
     [`skep ctl status --network-key-file=${folder}`, 1, /it is a directory, not a regular file.*--data-dir/],
-    [
-      `skep ctl status ${controlFlags}`,
-      69,
-      /cannot connect to .*set --control-host and --control-port/,
-    ],
+    [`skep ctl status ${controlFlags}`, 69, /cannot connect to .*set --control-host and --control-port/],
     [`skep ctl access deny list ${controlFlags}`, 69, /cannot connect to .*--control-port/],
     [`skep ctl snapshot check ${folder}/none`, 74, /none: no such file/],
     [`skep ctl snapshot check ${key}`, 1, /key: /],
@@ -115,7 +111,7 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     ['kubectl skep status --nonsense', 64, /Unknown option '--nonsense'.*; see kubectl skep --help/],
     ['kubectl skep transfer', 64, /transfer requires a cluster name; see kubectl skep --help/],
     ['kubectl skep status', 1, /\/nowhere\/kubectl not found: .*KUBECTL/],
-    ['npm run bench -- rivals --rows=nonsense', 64, /rows are hot.*; npm run bench -- rivals --help/],
+    ['npm run bench -- rivals --rows=nonsense', 64, /available: hot.*; npm run bench -- rivals --help/],
     [
       'npm run bench -- cluster --nonsense',
       64,

@@ -80,7 +80,8 @@ for (const version of ['v2', 'hybrid'] as const)
       } else {
         const onInvalid = (reason: string): void => complete.reject(new Error(reason))
         const magnet = fixture.peers.openMagnet({
-          ...{ infoHashV1, infoHashV2 },
+          infoHashV1,
+          infoHashV2,
           events: {
             onInvalid,
             onMetadata: (contents) => void fixture.peers.open({ ...options, contents, magnet }),
@@ -97,8 +98,12 @@ for (const version of ['v2', 'hybrid'] as const)
       const { metainfo } = fixture.made
       const [port] = await freePorts(1)
       await fixture.peers.open({
-        ...{ infoHashes: swarmHashes(metainfo), contents: metainfo, pieceLayers: metainfo.pieceLayers },
-        ...{ folder: fixture.source, published: true, events: { onComplete: () => {} } },
+        infoHashes: swarmHashes(metainfo),
+        contents: metainfo,
+        pieceLayers: metainfo.pieceLayers,
+        folder: fixture.source,
+        published: true,
+        events: { onComplete: () => {} },
       })
       const { infoHashV1, infoHashV2 } = metainfo
       const torrent =

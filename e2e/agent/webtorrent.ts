@@ -18,7 +18,10 @@ export async function installWebTorrent(): Promise<void> {
 }
 
 export const WEBTORRENT: Client = {
-  ...{ name: 'webtorrent', program: process.execPath, lacks: {}, needsHost: false },
+  name: 'webtorrent',
+  program: process.execPath,
+  lacks: {},
+  needsHost: false,
   command: ({ content, port, seeding, torrent }) => [
     ...[process.execPath, PEER, content, String(port), seeding ? 'seed' : 'leech', torrent],
   ],

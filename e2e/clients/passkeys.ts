@@ -178,7 +178,11 @@ class PasskeyRun {
     return BEP_41.includes(name) ? `udp://${this.address}:${UDP_PORT}` : `http://${this.address}:${HTTP_PORT}`
   }
 
-  private async until(what: string, program: Program, check: () => Promise<boolean>): Promise<void> {
+  private async until(
+    what: string,
+    program: Program,
+    check: () => Promise<boolean | undefined>,
+  ): Promise<void> {
     await until(what, CLIENT_MS, check).catch((error: Error) => {
       throw new Error(`${error.message}\n--- ${program.log}\n${logTail(program.log)}`)
     })

@@ -26,7 +26,10 @@ const TIMEOUT_MS = 120_000
 const DRAIN_MS = 300
 const NAMES = ['r0', 'r1', 'r2']
 const HOSTS = NAMES.map((name, i) => ({
-  ...{ name, address4: `127.0.89.${i + 1}`, address6: '::1', enter: [] },
+  name,
+  address4: `127.0.89.${i + 1}`,
+  address6: '::1',
+  enter: [],
 }))
 const BY_CERTIFICATE = 'connected by certificate'
 

@@ -174,7 +174,11 @@ async function runRound(
       unanswered += lost
     }
     const round = {
-      ...{ what, seconds: (now - startMs) / 1000, silenceMs: worst.ms, silent: worst.name, unanswered },
+      what,
+      seconds: (now - startMs) / 1000,
+      silenceMs: worst.ms,
+      silent: worst.name,
+      unanswered,
       healedMs: now - recoveredMs,
     }
     say(

@@ -33,7 +33,7 @@ import { peerTargets } from './targets/peers.ts'
 import { restoreChunkTarget } from './targets/restore-chunks.ts'
 import { callTargets } from './targets/rpc.ts'
 import { torrentTargets } from './targets/torrents.ts'
-import { trackerTargets } from './targets/trackers.ts'
+import { TRACKER_TARGETS } from './targets/trackers.ts'
 import { webTarget } from './targets/webtorrent.ts'
 
 const CASES_PER_MINUTE = 20_000
@@ -127,8 +127,12 @@ const PARSERS: FuzzTarget[] = [
   ...callTargets(),
   ...credentialTargets(),
   ...pairingTargets(),
-  ...[...lanTargets(), ...localTargets(), ...peerTargets(), ...dhtTargets()],
-  ...[...torrentTargets(), ...trackerTargets()],
+  ...lanTargets(),
+  ...localTargets(),
+  ...peerTargets(),
+  ...dhtTargets(),
+  ...torrentTargets(),
+  ...TRACKER_TARGETS,
 ]
 
 type Options = { minutes?: number; each?: number; datagrams: number; seed: number; only?: string[] }

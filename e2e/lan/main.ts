@@ -81,8 +81,12 @@ class Lan {
   startStranger(keyFile: string, join: string): void {
     const { address4, enter } = this.stranger
     const { program } = startTracker({
-      ...{ dataDir: this.file('stranger'), log: this.file('stranger.log'), before: enter, hosts: [address4] },
-      ...{ udpPort: 6969, httpPort: 8168 },
+      dataDir: this.file('stranger'),
+      log: this.file('stranger.log'),
+      before: enter,
+      hosts: [address4],
+      udpPort: 6969,
+      httpPort: 8168,
       more: [
         ...['--name', 'r9', '--network-key-file', keyFile, '--join', join, '--memory', '64MiB'],
         ...['--replica-address', `${address4}:5560`, '--control-host', address4, '--control-port', '8169'],

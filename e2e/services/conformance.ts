@@ -34,8 +34,12 @@ function assertEqual(got: unknown, wanted: unknown): void {
 }
 
 const published = (number: number, name = `number ${number}`, peer = 1) => ({
-  ...{ infoHash: bytes(number), name, sizeBytes: 5_000_000_000n },
-  ...{ peerId: bytes(peer), port: 1000 + number, filesCount: 2 },
+  infoHash: bytes(number),
+  name,
+  sizeBytes: 5_000_000_000n,
+  peerId: bytes(peer),
+  port: 1000 + number,
+  filesCount: 2,
 })
 
 const publish: TestStep = async ({ client, number }) => {

@@ -353,7 +353,12 @@ class Upgrade {
         tree,
       })
       const tracker = startTracker({
-        ...{ tree, dataDir, log: `${saved.file}.log`, udpPort: 6969, httpPort: 8168, hosts: [host.address4] },
+        tree,
+        dataDir,
+        log: `${saved.file}.log`,
+        udpPort: 6969,
+        httpPort: 8168,
+        hosts: [host.address4],
         before: host.enter,
         more: ['--name', 's0', '--allow-private-ips', 'on', '--udp-workers', '1', '--memory', '64MiB'],
       })

@@ -55,14 +55,19 @@ const connectionId = new DataView(Int32Array.of(bench.ids.lo, bench.ids.hi).buff
 
 const datagram = (passkey: string): Uint8Array =>
   encodeRequest({
-    ...{
-      kind: 'announce',
-      connectionId,
-      transactionId: 1,
-      infoHash: randomBytes(20),
-      peerId: randomBytes(20),
-    },
-    ...{ downloaded: 0n, left: 1n, uploaded: 0n, event: 2, ip: 0, key: 1, numWant: -1, port: 6881 },
+    kind: 'announce',
+    connectionId,
+    transactionId: 1,
+    infoHash: randomBytes(20),
+    peerId: randomBytes(20),
+    downloaded: 0n,
+    left: 1n,
+    uploaded: 0n,
+    event: 2,
+    ip: 0,
+    key: 1,
+    numWant: -1,
+    port: 6881,
     urlData: Buffer.from(`/announce?t=${passkey}`),
   })
 

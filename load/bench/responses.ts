@@ -27,14 +27,17 @@ const ids = new ConnectionIds(store)
 const ring = new ChangeRing(changeRingBuffer(1024))
 const pending = new PendingCommits(ring.slots, 0)
 const packets = new PacketHandler({
-  ...{ store, ids, ring, pending, announcer: new Announcer(store, 1), counts: countsOf(counterBuffer()) },
-  ...{
-    refreshes: new WordRing(ringBuffer(1024)),
-    seed: 1,
-    maxResponseBytes: 1200,
-    requestTimeoutMs: 1000,
-    rateLimiter: null,
-  },
+  store,
+  ids,
+  ring,
+  pending,
+  announcer: new Announcer(store, 1),
+  counts: countsOf(counterBuffer()),
+  refreshes: new WordRing(ringBuffer(1024)),
+  seed: 1,
+  maxResponseBytes: 1200,
+  requestTimeoutMs: 1000,
+  rateLimiter: null,
 })
 const [inbox, outbox] = [new Inbox(4, BATCH), new Outbox(4, BATCH, 1200)]
 const writer = new BatchWriter(1 << 16)

@@ -73,16 +73,14 @@ const transportOf = async (id: number, receiver: Receiver): Promise<{ t: TcpTran
   const self = { clusterId: CLUSTER, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 }
   const listen = { host: '127.0.0.1', port: 0 }
   const t = new TcpTransport({
-    ...{
-      self,
-      listen,
-      receiver,
-      now,
-      security: { keys: () => KEYS },
-      random: Math.random,
-      keepaliveMs: 1000,
-      maxMissedKeepalives: 5,
-    },
+    self,
+    listen,
+    receiver,
+    now,
+    security: { keys: () => KEYS },
+    random: Math.random,
+    keepaliveMs: 1000,
+    maxMissedKeepalives: 5,
   })
   return { t, port: (await t.listen()).port }
 }
@@ -93,7 +91,10 @@ const receiving = async (): Promise<void> => {
   const log = await openLog(levelDisk(dir), { group: 0, allowUnsyncedWrites: false })
   const machine = machineOf(limits)
   const receiver = new TransferReceiver({
-    ...{ log, now, term: () => 1, commit: () => 0 },
+    log,
+    now,
+    term: () => 1,
+    commit: () => 0,
     install: (_message, record) => void install(log, machine, record!),
   })
   const { t, port } = await transportOf(RECEIVER, receiverOf({ stream: (begin) => receiver.stream(begin) }))

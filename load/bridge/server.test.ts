@@ -18,8 +18,14 @@ const WANT = 50 << 16
 
 async function open(t: TestContext, timeoutMs = 30_000): Promise<Bridge> {
   const bridge = await openBridge(0, TOKEN, {
-    ...{ seed: 7, timeoutMs, retransmitMs: 15_000, window: 64, rateMost: 100_000, sources: 4 },
-    ...{ engine: 'auto', owned: false },
+    seed: 7,
+    timeoutMs,
+    retransmitMs: 15_000,
+    window: 64,
+    rateMost: 100_000,
+    sources: 4,
+    engine: 'auto',
+    owned: false,
   })
   t.after(() => bridge.close())
   return bridge

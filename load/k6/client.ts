@@ -244,8 +244,20 @@ const MAX_RECORDS_PER_MESSAGE = 256
 const INITIAL_RECORDS = 4
 /** The result of a request that the bridge did not respond to. */
 const FAILED_RESULT: Answer & Batch = {
-  ...{ status: 'failed', milliseconds: 0, peers: 0, interval: 0, leechers: 0, seeders: 0, completed: 0 },
-  ...{ answered: 0, lost: 0, errors: 0, held: 0, violations: 0, retransmitted: 0, longestMilliseconds: 0 },
+  status: 'failed',
+  milliseconds: 0,
+  peers: 0,
+  interval: 0,
+  leechers: 0,
+  seeders: 0,
+  completed: 0,
+  answered: 0,
+  lost: 0,
+  errors: 0,
+  held: 0,
+  violations: 0,
+  retransmitted: 0,
+  longestMilliseconds: 0,
 }
 
 function countAnomalies(retransmissions: number, violationCount: number): void {

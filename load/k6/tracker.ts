@@ -77,7 +77,11 @@ export class Tracker extends RequestBatcher {
   async fill(peers: number, mix: Mix): Promise<void> {
     for (let firstPeer = 0; firstPeer < peers; firstPeer += FILL_BATCH)
       await this.many(Math.min(FILL_BATCH, peers - firstPeer), {
-        ...{ ...mix, firstPeer, event: 'started', latencies: 'none', spreadMilliseconds: FILL_MS },
+        ...mix,
+        firstPeer,
+        event: 'started',
+        latencies: 'none',
+        spreadMilliseconds: FILL_MS,
       })
     this.begin()
   }

@@ -4,14 +4,17 @@
 import type { Random } from '@skep/testing/sim/random.ts'
 import { ServiceResolver } from '@skep/tracker/multicast/dns-sd/resolver.ts'
 import { Responder } from '@skep/tracker/multicast/dns-sd/responder.ts'
-import { type DnsMessage, decodeDns, encodeDns, labelsOf, MDNS_PORT } from '@skep/wire/net/dns.ts'
 import { decodeLocalAnnounce, encodeLocalAnnounce, MAX_LSD_BYTES } from '@skep/wire/bittorrent/lsd.ts'
+import { type DnsMessage, decodeDns, encodeDns, labelsOf, MDNS_PORT } from '@skep/wire/net/dns.ts'
 import { mutateBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 
 const NAME = 'Skep 1._skep._tcp.local'
 const MESSAGE: DnsMessage = {
-  ...{ id: 0, response: true, truncated: false, authorities: [] },
+  id: 0,
+  response: true,
+  truncated: false,
+  authorities: [],
   questions: [{ name: NAME, type: 'ANY', unicast: true }],
   answers: [
     { name: '_skep._tcp.local', type: 'PTR', target: NAME, ttlSeconds: 4500, flush: false },
@@ -36,7 +39,9 @@ const responder = new Responder(() => 0.5)
 let now = 0
 responder.advertise(
   {
-    ...{ instance: 'Skep 1', host: 'skep', addresses: ['10.0.0.1'] },
+    instance: 'Skep 1',
+    host: 'skep',
+    addresses: ['10.0.0.1'],
     services: [{ type: '_skep._tcp', port: 8168, txt: ['id=1'] }],
   },
   now,

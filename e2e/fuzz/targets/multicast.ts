@@ -10,11 +10,16 @@ import { type FuzzTarget, target } from './parsers.ts'
 const CLUSTER = 'c1'.repeat(16)
 const FOUND = {
   announceList: [['udp://192.0.2.1:6969/announce'], ['http://[2001:db8::1]:8168/announce']],
-  ...{ cluster: CLUSTER, leader: 'r1', leaderId: 2, members: ['r0', 'r1', 'r2'] },
+  cluster: CLUSTER,
+  leader: 'r1',
+  leaderId: 2,
+  members: ['r0', 'r1', 'r2'],
 }
 const NEIGHBOUR_MESSAGE = {
   neighbor: { name: 'r1', addresses: ['192.0.2.1', '2001:db8::1'], udpPort: 6969, httpPort: 8168 },
-  ...{ session: '0123456789abcdef', counter: 7, seenSessions: ['00'.repeat(8), 'ff'.repeat(8)] },
+  session: '0123456789abcdef',
+  counter: 7,
+  seenSessions: ['00'.repeat(8), 'ff'.repeat(8)],
 }
 /**
  * A key that neither encrypts nor authenticates. With a real key, every mutation would fail the tag check

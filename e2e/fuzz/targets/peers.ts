@@ -1,8 +1,8 @@
 // Fuzz targets for peer connections: the message stream, handshakes, extension messages (BEP 10) and the MSE
 // handshake. The stream decoder must produce the same events however the bytes are split into chunks.
 
-import { MseInitiator, MseReceiver } from '@skep/agent/peer/encryption/mse-handshake.ts'
 import { KeyPair, type Keys } from '@skep/agent/peer/encryption/keys.ts'
+import { MseInitiator, MseReceiver } from '@skep/agent/peer/encryption/mse-handshake.ts'
 import type { PeerTransport } from '@skep/agent/peer/transport/transport.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import {
@@ -105,8 +105,17 @@ function fakeMessenger(incoming: boolean): PeerTransport & { readonly written: B
   const written: Buffer[] = []
   const nothing = (): void => {}
   return {
-    ...{ address: '10.0.0.1', port: 1, incoming, encrypted: false, bufferedBytes: 0, written },
-    ...{ cork: nothing, send: nothing, pause: nothing, resume: nothing, close: nothing },
+    address: '10.0.0.1',
+    port: 1,
+    incoming,
+    encrypted: false,
+    bufferedBytes: 0,
+    written,
+    cork: nothing,
+    send: nothing,
+    pause: nothing,
+    resume: nothing,
+    close: nothing,
     listener: { onData: nothing, closed: nothing },
     write: (bytes) => void written.push(Buffer.from(bytes)),
   }
@@ -161,7 +170,10 @@ const hello = pooled((random) =>
   encodeHandshake({
     infoHash: randomBytes(random, 20),
     peerId: randomBytes(random, 20),
-    ...{ dht: true, fast: true, extended: true, v2: random.below(2) === 0 },
+    dht: true,
+    fast: true,
+    extended: true,
+    v2: random.below(2) === 0,
   }),
 )
 const aMessage = pooled(message)

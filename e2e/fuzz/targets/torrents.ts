@@ -11,7 +11,14 @@ import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import type { Contents, Hash } from '@skep/wire/bittorrent/contents.ts'
 import { decodeHashes, encodeHashes } from '@skep/wire/bittorrent/hash-messages.ts'
 import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
-import { type HashRequest, LEAF_BYTES, merkleRoot, NODE_BYTES, verifyProof, widthOf } from '@skep/wire/bittorrent/merkle.ts'
+import {
+  type HashRequest,
+  LEAF_BYTES,
+  merkleRoot,
+  NODE_BYTES,
+  verifyProof,
+  widthOf,
+} from '@skep/wire/bittorrent/merkle.ts'
 import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 
@@ -24,12 +31,12 @@ const LINKS = [
 
 const MAX_RESUME_BYTES = 1000
 const RESUME = writeResume(CONTENTS, {
-  ...{
-    have: Uint8Array.of(0xff, 0, 0x20),
-    partial: new Map([[9, Uint8Array.of(0xa0)]]),
-    extra: { any: [1] },
-  },
-  ...{ skipped: new Set([1]), names: new Map([[2, 'in/other']]), unverified: new Set([0]) },
+  have: Uint8Array.of(0xff, 0, 0x20),
+  partial: new Map([[9, Uint8Array.of(0xa0)]]),
+  extra: { any: [1] },
+  skipped: new Set([1]),
+  names: new Map([[2, 'in/other']]),
+  unverified: new Set([0]),
   marks: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, links: 1n }, null, null, null],
 })
 
@@ -87,7 +94,9 @@ export const torrentTargets = (): FuzzTarget[] => {
       const { contents, knows, roots } = fixture
       const requester = new PieceRoots(contents, new Map(), hash)
       const large = random.below(LARGE_ONE_IN) === 0
-      const wanted = requester.missingRequests(8).filter(({ piecesRoot }) => (piecesRoot === roots[1]) === large)
+      const wanted = requester
+        .missingRequests(8)
+        .filter(({ piecesRoot }) => (piecesRoot === roots[1]) === large)
       const request: HashRequest =
         random.below(2) === 0
           ? wanted[random.below(wanted.length)]!
@@ -99,7 +108,8 @@ export const torrentTargets = (): FuzzTarget[] => {
               proofLayers: random.below(12),
             }
       const response = knows.hashesFor(request)
-      if (response !== null && verifyProof(request, response, hash) === null) throw new Error('a wrong answer')
+      if (response !== null && verifyProof(request, response, hash) === null)
+        throw new Error('a wrong answer')
       const good = encodeHashes(request, response ?? new Uint8Array())
       const bytes = random.below(4) === 0 ? good : mutateBytes(random, good, good.length + 64)
       keep(bytes)

@@ -23,8 +23,15 @@ const PEERS = [
 ]
 const REPLIES = [
   encodeAnnounceReply({
-    ...{ kind: 'announce', intervalSeconds: 1800, minIntervalSeconds: 900, complete: 3, incomplete: 4 },
-    ...{ externalIp: new Uint8Array(4), trackerId: 'abc', warning: 'soon', peers: PEERS },
+    kind: 'announce',
+    intervalSeconds: 1800,
+    minIntervalSeconds: 900,
+    complete: 3,
+    incomplete: 4,
+    externalIp: new Uint8Array(4),
+    trackerId: 'abc',
+    warning: 'soon',
+    peers: PEERS,
   }),
   encodeAnnounceReply({ kind: 'announce', intervalSeconds: 60, peers: PEERS }, false),
   encodeFailureReply({ kind: 'failure', reason: 'not today', intervalSeconds: 60, retryIn: 5 }),
@@ -53,7 +60,7 @@ const RECORD = 'BITTORRENT UDP:1337 TCP:80 DENY'
 const NO_HOST_STATE = { isSameTracker: () => false, isUnresponsive: () => false }
 const MIN_INTERVAL_MS = 10_000
 
-export const trackerTargets = (): FuzzTarget[] => [
+export const TRACKER_TARGETS: readonly FuzzTarget[] = [
   target('trackers: answers by HTTP', (random: Random, keep) => {
     let bytes: Uint8Array = random.pick(REPLIES)
     if (random.chance(0.5)) bytes = mutateBytes(random, bytes, MAX_BYTES)
@@ -125,7 +132,10 @@ export const trackerTargets = (): FuzzTarget[] => [
     requests.request(0, {
       endpoints: [from],
       buildRequest: (connectionId, transactionId) => ({
-        ...{ kind: 'scrape', connectionId, transactionId, infoHashes: [new Uint8Array(20)] },
+        kind: 'scrape',
+        connectionId,
+        transactionId,
+        infoHashes: [new Uint8Array(20)],
       }),
       done: (outcome) => outcomes.push(outcome),
     })

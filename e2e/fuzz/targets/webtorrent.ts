@@ -5,7 +5,11 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
 import { LocalReplica, MEMBER } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { webCounts } from '@skep/tracker/frontend/ws/connection/counters.ts'
-import { type WebPeer, PeerRegistry, type Client } from '@skep/tracker/frontend/ws/connection/peer-registry.ts'
+import {
+  type Client,
+  PeerRegistry,
+  type WebPeer,
+} from '@skep/tracker/frontend/ws/connection/peer-registry.ts'
 import { WebTracker } from '@skep/tracker/frontend/ws/tracker.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
@@ -39,7 +43,10 @@ function good(random: Random): string {
     },
     { action: 'announce', ...ids, event: ['stopped', 'completed', ''][random.below(3)] },
     {
-      ...{ action: 'announce', ...ids, to_peer_id: id(random.below(50)), offer_id: id(9) },
+      action: 'announce',
+      ...ids,
+      to_peer_id: id(random.below(50)),
+      offer_id: id(9),
       answer: { type: 'answer', sdp: 'v=0' },
     },
     { action: 'scrape', info_hash: [ids.info_hash, ids.info_hash] },
@@ -53,16 +60,16 @@ export function webTarget(): FuzzTarget {
   void replica.stop()
   const { store, control, producer } = replica
   const tracker = new WebTracker({
-    ...{
-      store,
-      control,
-      producer,
-      counts: webCounts(),
-      registry: new PeerRegistry(),
-      requestTimeoutMs: 1000,
-      maxWaiting: 8,
-    },
-    ...{ self: { id: MEMBER, incarnation: 1 }, relay: () => {}, seed: 1 },
+    store,
+    control,
+    producer,
+    counts: webCounts(),
+    registry: new PeerRegistry(),
+    requestTimeoutMs: 1000,
+    maxWaiting: 8,
+    self: { id: MEMBER, incarnation: 1 },
+    relay: () => {},
+    seed: 1,
   })
   const clients = Array.from({ length: 8 }, () => new FakeClient())
   let nowMs = 0
@@ -73,7 +80,8 @@ export function webTarget(): FuzzTarget {
       const bytes = mutateBytes(random, Buffer.from(`${'h'.repeat(19)}1${id(1)}${id(2)}{}`, 'latin1'), 200)
       keep(bytes)
       // Other replicas are trusted to send valid JSON, so skip inputs with a mutated payload.
-      if (bytes.length <= 60 || Buffer.from(bytes.subarray(60)).toString() === '{}') tracker.handleRelayed(bytes)
+      if (bytes.length <= 60 || Buffer.from(bytes.subarray(60)).toString() === '{}')
+        tracker.handleRelayed(bytes)
     } else {
       const text = random.below(3) === 0 ? good(random) : mutateText(random, good(random), MAX_MESSAGE_LENGTH)
       keep(text)

@@ -104,7 +104,10 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
     ...programs(lab.inside, env, { 3: helm3, 4: helm4 }, kubectl),
     users: async (namespace, service, seed) =>
       startOutside(lab.outside, env, {
-        ...{ kubectl, namespace, service, seed: String(seed) },
+        kubectl,
+        namespace,
+        service,
+        seed: String(seed),
         addresses: lab.outsideAddresses.join(','),
       }),
   }
@@ -130,7 +133,10 @@ async function openExternal(options: TargetOptions): Promise<Target | { missing:
     ...programs([], env, { 3: helm3, 4: helm4 }, kubectl),
     users: async (namespace, service, seed) =>
       startOutside([], env, {
-        ...{ kubectl, namespace, service, seed: String(seed) },
+        kubectl,
+        namespace,
+        service,
+        seed: String(seed),
         addresses: await addressTowards(api),
       }),
   }

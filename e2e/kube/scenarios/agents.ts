@@ -73,7 +73,10 @@ const KEY = 'agents-key'
 async function enableTlsAndSigning(world: ScenarioContext, torrent: string): Promise<void> {
   const { key } = await ctl<{ key: string }>(world, 'keys', 'add', 'agents')
   await world.target.api.create('secrets', NAMESPACE, {
-    ...{ apiVersion: 'v1', kind: 'Secret', metadata: { name: KEY }, stringData: { 'client.key': key } },
+    apiVersion: 'v1',
+    kind: 'Secret',
+    metadata: { name: KEY },
+    stringData: { 'client.key': key },
   })
   await setAgentReplicas(world, PODS.length, {
     'cluster.tls.mode': 'required',

@@ -80,7 +80,12 @@ export const create: Scenario = {
     await waitUntilHealthy(world, 3, 150)
     const tookMs = performance.now() - begin
     const row = {
-      ...{ scenario: 'create', event: 'helm install', tookMs, silenceMs: 0, worstMs: 0, unanswered: 0 },
+      scenario: 'create',
+      event: 'helm install',
+      tookMs,
+      silenceMs: 0,
+      worstMs: 0,
+      unanswered: 0,
       note: `first answer after ${(first / 1000).toFixed(1)} s, Ready with 3 after ${(tookMs / 1000).toFixed(1)} s`,
     }
     world.rows.push(row)

@@ -158,6 +158,8 @@ const FINDERS: readonly [string, () => Promise<Contender>][] = [
   ['rqbit', findRqbit],
 ]
 
+export const CLIENT_NAMES = FINDERS.map(([name]) => name)
+
 /**
  * Returns the available clients, and the reasons why the others are missing. `beside` is another Skep
  * checkout to compare with.

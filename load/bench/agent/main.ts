@@ -5,12 +5,13 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { printErrorLines, parseOr } from '@skep/cli/errors.ts'
+import { newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { parseOr, printErrorLines } from '@skep/cli/errors.ts'
 import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
+import { someOf } from '@skep/testing/harness/suite.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { printGoals } from '../rivals/report.ts'
-import { type Contender, findContenders, LIBTORRENT, OURS } from './clients.ts'
+import { CLIENT_NAMES, type Contender, findContenders, LIBTORRENT, OURS } from './clients.ts'
 import { makeContent, touchMemory } from './content.ts'
 import { agentGoals, type Results } from './goals.ts'
 import { limits } from './limits.ts'
@@ -44,21 +45,15 @@ type Options = {
   inside?: boolean
 }
 
-const readRows = (text: string): RowName[] =>
-  text.split(',').map((name) => {
-    if (!ROWS.includes(name as RowName)) throw new InvalidArgumentError(`rows are ${ROWS.join(', ')}`)
-    return name as RowName
-  })
-
 const command = newCommand(
   'npm run bench -- agent',
   'Measures our agent beside libtorrent and other clients, over plain TCP in a network of its own.',
 )
-  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, DEFAULT_ROWS)
+  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, someOf(ROWS), DEFAULT_ROWS)
   .option('--hostile', 'only how fast downloads are with bad peers beside an honest one, and without')
   .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 5)
   .option('--size <MiB>', 'of the file that moves', wholeNumber(16, 16_384), 1024)
-  .option('--only <names>', 'only these clients', (text) => text.split(','))
+  .option('--only <names>', 'only these clients', someOf(CLIENT_NAMES))
   .option('--beside <tree>', 'also another tree of ours with its packages: what has changed since')
   .option('--save', 'keep tables and raw figures in load/results')
   .option('--json <file>', 'results as JSON')

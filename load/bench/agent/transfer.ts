@@ -209,7 +209,8 @@ export async function startSimulatedPeers(
     torrent: content.torrent,
     file: join(content.folder, content.name),
     listen: peers.map((peer) => `${peer.address}:${peer.port}`),
-    ...{ rate, dial },
+    rate,
+    dial,
   }
   const log = join(home, 'log')
   const program = join(import.meta.dirname, '../../../testing/harness/peers/main.ts')

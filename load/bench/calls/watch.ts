@@ -80,8 +80,11 @@ function watch(port: number, token: string): { readonly counter: Counter; end():
   const counter = new Counter()
   const session = connect(`http://127.0.0.1:${port}`)
   const stream = session.request({
-    ...{ ':method': 'POST', ':path': '/skep.tracker.v1.Tracker/WatchSwarms' },
-    ...{ 'content-type': 'application/grpc', te: 'trailers', authorization: `Bearer ${token}` },
+    ':method': 'POST',
+    ':path': '/skep.tracker.v1.Tracker/WatchSwarms',
+    'content-type': 'application/grpc',
+    te: 'trailers',
+    authorization: `Bearer ${token}`,
   })
   stream.on('data', (chunk: Buffer) => counter.hear(chunk))
   stream.on('error', () => {})

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { parseOr } from '@skep/cli/errors.ts'
+import { someOf } from '@skep/testing/harness/suite.ts'
 import { rerun } from '../common/pin.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { printGoals } from '../rivals/report.ts'
@@ -37,11 +38,6 @@ type Options = {
   priority?: boolean
 }
 
-const readRows = (text: string): RowName[] =>
-  text.split(',').map((name) => {
-    if (!ROWS.includes(name as RowName)) throw new InvalidArgumentError(`rows are ${ROWS.join(', ')}`)
-    return name as RowName
-  })
 const readKeepalive = (text: string): number => {
   const ms = text.endsWith('ms') ? Number(text.slice(0, -2)) : Number(text.replace(/s$/, '')) * 1000
   if (!(ms >= 50 && ms <= 60_000)) throw new InvalidArgumentError('a time such as 100ms or 1s')
@@ -57,7 +53,7 @@ const command = newCommand(
   .option('--rounds <n>', 'windows of each load', wholeNumber(1), 5)
   .option('--kills <n>', 'kill -9 of the leader, at each keepalive', wholeNumber(1), 10)
   .option('--keepalive <time>', 'outages at this keepalive only (default: 1s and 100ms)', readKeepalive)
-  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, [...ROWS])
+  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, someOf(ROWS), [...ROWS])
   .option('--beside <tree>', 'joins and mix also of another tree of ours with its packages', (path) =>
     resolve(path),
   )
@@ -74,7 +70,12 @@ async function run(options: Options): Promise<number> {
   const folder = mkdtempSync(join(options.folder ?? tmpdir(), 'skep-bench-cluster-'))
   const quick = options.quick === true
   const settings: ClusterSettings = {
-    ...{ folder, say, seed: options.seed, replicas: 3, windowMs: 2000, full: options.full === true },
+    folder,
+    say,
+    seed: options.seed,
+    replicas: 3,
+    windowMs: 2000,
+    full: options.full === true,
     beside: options.beside,
     rounds: quick ? 2 : options.rounds,
     kills: quick ? 3 : options.kills,

@@ -237,7 +237,9 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
       const count = after[what] - before[what]
       const links = settings.replicas - 1
       rows.push({
-        ...{ name, count, logBytes: (after.log - before.log) / count },
+        name,
+        count,
+        logBytes: (after.log - before.log) / count,
         linkBytes: (after.link - before.link) / count / links,
       })
       settings.say(

@@ -37,8 +37,16 @@ test('the outage goal measures the gap in joins beyond the election timeout, for
 test('an unmeasured row has no goal, and a NaN result is neither met nor missed', () => {
   assert.deepEqual(clusterGoals({ outages: [], missing: ['etcd is not installed'] }), [])
   const transfer = {
-    ...{ millions: 1, megabytes: 30, sentMBs: Number.NaN, plainMBs: 100, takingPauseMs: 10 },
-    ...{ sendingPauseMs: 60, alonePauseMs: 5, restoredSeconds: 1, bareTlsMBs: 70, bareDiskMBs: 60 },
+    millions: 1,
+    megabytes: 30,
+    sentMBs: Number.NaN,
+    plainMBs: 100,
+    takingPauseMs: 10,
+    sendingPauseMs: 60,
+    alonePauseMs: 5,
+    restoredSeconds: 1,
+    bareTlsMBs: 70,
+    bareDiskMBs: 60,
   }
   assert.deepEqual(
     clusterGoals({ outages: [], missing: [], transfer }).map(({ met }) => met),

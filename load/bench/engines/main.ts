@@ -9,6 +9,7 @@ import { fileURLToPath } from 'node:url'
 import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { parseOr } from '@skep/cli/errors.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
+import { someOf } from '@skep/testing/harness/suite.ts'
 import { measure } from '../../generator/measure.ts'
 import { buildModel } from '../../generator/model.ts'
 import { short } from '../../stats/table.ts'
@@ -31,12 +32,6 @@ const HONEST_PER_SECOND = [20_000, 50_000]
 /** A flood round lasts much longer than any buffer can absorb. */
 const [FLOOD_MS, MAX_FLOOD_ROUNDS] = [1000, 3]
 
-function readRows(text: string): string[] {
-  const names = text.split(',')
-  if (names.every((name) => ROWS.includes(name))) return names
-  throw new InvalidArgumentError(`rows are ${ROWS.join(', ')}`)
-}
-
 function addTree(tree: string, trees: readonly string[] = []): string[] {
   if (isTree(tree)) return [...trees, tree]
   throw new InvalidArgumentError('it is no tree of ours with its packages (npm ci there)')
@@ -49,7 +44,7 @@ function readEngine(name: string): string {
 
 const command = newCommand('npm run bench -- engines', 'What an answer costs by sockets and by AF_XDP.')
   .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 15)
-  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, ROWS)
+  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, someOf(ROWS), ROWS)
   .option('--beside <tree>', 'also another tree of ours with its packages, by sockets; repeatable', addTree)
   .option('--torrents <n>', 'in the table', wholeNumber(1), 10_000)
   .option('--peers <n>', 'in the table', wholeNumber(1), 100_000)

@@ -63,7 +63,13 @@ async function run(options: Options, commandLine: string): Promise<number> {
     const { scenes, times, rate, keepalive: keepaliveMs } = options
     results.push(
       await runBenchmark({
-        ...{ folder, scenes, times, rate, keepaliveMs, sources, say: log },
+        folder,
+        scenes,
+        times,
+        rate,
+        keepaliveMs,
+        sources,
+        say: log,
         hosts: hosts.slice(0, count),
       }),
     )

@@ -45,13 +45,20 @@ export function clientStats(all: readonly Outcome[], fromMs: number, toMs: numbe
     const mine = bySecond.get(second) ?? []
     const ms = latencies(mine)
     return {
-      ...{ second, answered: ms.length, unanswered: mine.length - ms.length },
-      ...{ p50Ms: quantile(ms, 0.5), p99Ms: quantile(ms, 0.99), mostMs: quantile(ms, 1) },
+      second,
+      answered: ms.length,
+      unanswered: mine.length - ms.length,
+      p50Ms: quantile(ms, 0.5),
+      p99Ms: quantile(ms, 0.99),
+      mostMs: quantile(ms, 1),
     }
   })
   return {
-    ...{ asked: sent.length, unanswered: sent.length - took.length },
-    ...{ p50Ms: quantile(took, 0.5), p99Ms: quantile(took, 0.99), mostMs: quantile(took, 1) },
+    asked: sent.length,
+    unanswered: sent.length - took.length,
+    p50Ms: quantile(took, 0.5),
+    p99Ms: quantile(took, 0.99),
+    mostMs: quantile(took, 1),
     silentMs: [quantile(clients, 0.5), quantile(clients, 1)],
     seconds,
   }

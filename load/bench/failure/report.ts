@@ -67,12 +67,10 @@ export function plotTimeline({ replicas, acts }: BenchmarkResult): string {
     fromMs += seconds.length * 1000
   }
   return linePlot({
-    ...{
-      title: `A cluster of ${replicas} while it is being hurt`,
-      unit: 'requests/s',
-      across: 'seconds',
-      marks,
-    },
+    title: `A cluster of ${replicas} while it is being hurt`,
+    unit: 'requests/s',
+    across: 'seconds',
+    marks,
     series: [
       { name: 'answered', points: answered },
       { name: 'unanswered', points: unanswered },

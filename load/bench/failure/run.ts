@@ -87,7 +87,9 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
   }
   const probing = setInterval(() => probe(replicas, ready), PROBE_MS)
   const load = new Load(client, new Random(1), {
-    ...{ boundMs: leaseMs + 100, perSecond: () => rate, targets },
+    boundMs: leaseMs + 100,
+    perSecond: () => rate,
+    targets,
   })
   const acts: ScenarioRun[] = []
   try {
@@ -117,8 +119,13 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
   }
   const { checked, faults } = history
   return {
-    ...{ replicas: hosts.length, clients: options.sources.length, rate, keepaliveMs },
-    ...{ acts, checked, wrong: faults },
+    replicas: hosts.length,
+    clients: options.sources.length,
+    rate,
+    keepaliveMs,
+    acts,
+    checked,
+    wrong: faults,
   }
 }
 
@@ -149,8 +156,11 @@ async function one(name: string, context: RunContext): Promise<ScenarioRun> {
     .filter(({ change, sentMs, answeredMs }) => change && sentMs > lostMs && answeredMs! > detectedAtMs)
     .map(({ answeredMs }) => answeredMs!)
   return {
-    ...{ scene: name, marks, noticed: clientStats(outcomes, fromMs, toMs) },
-    ...{ missedMs: detectedAtMs - lostMs, onTopMs: Math.min(...writeAckTimes) - detectedAtMs },
+    scene: name,
+    marks,
+    noticed: clientStats(outcomes, fromMs, toMs),
+    missedMs: detectedAtMs - lostMs,
+    onTopMs: Math.min(...writeAckTimes) - detectedAtMs,
   }
 }
 

@@ -74,7 +74,9 @@ export const SCENES: Readonly<Record<string, Scene>> = {
     async play({ replicas, leader, mark }) {
       mark(`writes of ${leader.name} take ${SLOW_MS} ms longer`)
       await replicas.control(leader, 'InjectFault', {
-        ...{ own: 'OWN_FAULT_SLOW_DISK', delayMs: SLOW_MS, durationMs: FAULT_MS },
+        own: 'OWN_FAULT_SLOW_DISK',
+        delayMs: SLOW_MS,
+        durationMs: FAULT_MS,
       })
       await sleep(FAULT_MS)
       mark('healed')

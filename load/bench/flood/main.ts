@@ -9,14 +9,15 @@ import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { parseOr } from '@skep/cli/errors.ts'
+import { someOf } from '@skep/testing/harness/suite.ts'
 import { buildModel, type Model } from '../../generator/model.ts'
 import { cpuMicroseconds, stolenMs } from '../../stats/process-cost.ts'
 import { fixed, short, table } from '../../stats/table.ts'
 import { canPin, PINNED, pin } from '../common/pin.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
-import { type Contender, ECHO, findContenders, OURS, type Running } from '../rivals/servers.ts'
+import { type Contender, ECHO, findContenders, OURS, type Running, SERVER_NAMES } from '../rivals/servers.ts'
 import { Attack, attackByHttp, KINDS, type Kind } from './attack.ts'
 import { LegitimateClients, RESPONSE_TIMEOUT_MS } from './clients.ts'
 import { WANTED } from './requests.ts'
@@ -53,20 +54,14 @@ type Options = {
   pinned?: boolean
 }
 
-const readKinds = (text: string): Kind[] =>
-  text.split(',').map((name) => {
-    if (!(name in KINDS)) throw new InvalidArgumentError(`kinds are ${Object.keys(KINDS).join(', ')}`)
-    return name as Kind
-  })
-
 const command = newCommand(
   'npm run bench -- flood',
   'What honest clients notice of a flood, beside other trackers; see docs/performance/benchmarks.md.',
 )
   .option('--seconds <n>', 'of each flood', wholeNumber(1, 600), 5)
   .option('--announces <n>', 'honest ones in each flood, at least: it lasts longer then', wholeNumber(0), 0)
-  .option('--kinds <names>', 'only these floods', readKinds, Object.keys(KINDS) as Kind[])
-  .option('--only <names>', 'only these trackers', (text) => text.split(','))
+  .option('--kinds <names>', 'only these floods', someOf(Object.keys(KINDS)), Object.keys(KINDS) as Kind[])
+  .option('--only <names>', 'only these trackers', someOf(SERVER_NAMES))
   .option('--seed <n>', 'who asks what follows from it', wholeNumber(0), 1)
   .option('--save', 'keep the table and raw figures in load/results')
   .option('--priority', 'as root: raise the weight of this session on a busy machine')
@@ -259,7 +254,13 @@ async function run(options: Options): Promise<number> {
   const start = async (contender: Contender): Promise<void> => {
     const cores = options.pinned === true ? '0' : undefined
     const running = await contender.start(folder, {
-      ...{ model, cores, echoPeers: WANTED, workers: 1, peerDetails: false, memory: '1GiB', defended: true },
+      model,
+      cores,
+      echoPeers: WANTED,
+      workers: 1,
+      peerDetails: false,
+      memory: '1GiB',
+      defended: true,
     })
     try {
       rows.push(...(await measureTracker(running, model, options, log)))

@@ -78,14 +78,22 @@ async function sizeOf(
 ): Promise<Size> {
   say(`== ${short(peers)} peers in ${short(torrents)} torrents`)
   const servers = await openServerSet([ours], shapeOf(torrents, peers), NUMWANT, {
-    ...{ folder, cores: pinned === true ? '0' : undefined, workers: 1, peerDetails: false, say },
+    folder,
+    cores: pinned === true ? '0' : undefined,
+    workers: 1,
+    peerDetails: false,
+    say,
     weighed: true,
     memory: `${Math.max(1, Math.ceil((peers * 2 * BYTES_PER_PEER) / 2 ** 30))}GiB`,
   })
   try {
     const { running, failed, bytesPerPeer, insertUs: joinUs } = servers.entrants[0]!
     const [result] = await runRounds(servers, baseWork(NUMWANT), {
-      ...{ rounds, warmMs: 100, ms: WINDOW_MS, seed: 1, say: () => {} },
+      rounds,
+      warmMs: 100,
+      ms: WINDOW_MS,
+      seed: 1,
+      say: () => {},
     })
     const { answersPerSecond = Number.NaN, cpuUs = Number.NaN } = result ?? {}
     await running.server.stop()
@@ -171,11 +179,9 @@ async function run(options: Options): Promise<number> {
     if (options.save === true) {
       const points = sizes.map(({ peers, cpuUs }) => [Math.log10(peers), cpuUs] as const)
       const picture = linePlot({
-        ...{
-          title: 'What an answer costs as the table grows',
-          unit: 'CPU us',
-          across: 'peers, powers of ten',
-        },
+        title: 'What an answer costs as the table grows',
+        unit: 'CPU us',
+        across: 'peers, powers of ten',
         series: [{ name: 'an answer', points }],
       })
       const raw = { sizes, shapes, joins, line }

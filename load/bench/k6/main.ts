@@ -9,7 +9,7 @@ import { loadavg, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { printErrorLines, parseOr } from '@skep/cli/errors.ts'
+import { parseOr, printErrorLines } from '@skep/cli/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { textIn } from '@skep/testing/harness/suite.ts'
 import { trackerReady } from '@skep/testing/harness/tracker.ts'
@@ -58,8 +58,11 @@ const VARIANTS: readonly Variant[] = [
   },
   { name: '1,000 VUs', script: 'cost', vus: 1000, env: { WAY: 'iteration', ...GC_OFTEN }, memoryMost: 160 },
   {
-    ...{ name: '1,000 VUs with a socket', script: 'cost-websocket', vus: 1000 },
-    ...{ env: { TOGETHER: '1', ...GC_OFTEN }, memoryMost: 260 },
+    name: '1,000 VUs with a socket',
+    script: 'cost-websocket',
+    vus: 1000,
+    env: { TOGETHER: '1', ...GC_OFTEN },
+    memoryMost: 260,
   },
 ]
 const MEGABYTE = 1e6
@@ -122,7 +125,9 @@ async function measure(
     await sleep(1000)
     const read = async () => ({
       count: (await report()).waits.announce.count,
-      ...{ k6: processSeconds(script!.pid!), bridge: processSeconds(bridge.pid!), at: performance.now() },
+      k6: processSeconds(script!.pid!),
+      bridge: processSeconds(bridge.pid!),
+      at: performance.now(),
     })
     const before = await read()
     await sleep(seconds * 1000)
@@ -208,8 +213,12 @@ async function main(args: string[]): Promise<number> {
   const folder = mkdtempSync(join(tmpdir(), 'skep-bench-k6-'))
   const { contenders } = await findContenders({ build: false, only: [OURS] })
   const { port, httpPort, server } = await contenders[0]!.start(folder, {
-    ...{ model: buildModel({ torrents: 1, peers: 1, skew: 1, seeders: 0, seed: 1 }), echoPeers: 0 },
-    ...{ cores: undefined, workers: 1, peerDetails: false, memory: '64MiB' },
+    model: buildModel({ torrents: 1, peers: 1, skew: 1, seeders: 0, seed: 1 }),
+    echoPeers: 0,
+    cores: undefined,
+    workers: 1,
+    peerDetails: false,
+    memory: '64MiB',
   })
   const rows: Row[] = []
   try {
@@ -231,11 +240,9 @@ async function main(args: string[]): Promise<number> {
   if (only === '') {
     const page = saveResult('k6', {
       title: 'What an announce costs k6 and the bridge',
-      ...{
-        command: `npm run bench -- k6 --seconds ${seconds}`,
-        text: `${versionOf(k6)}; load of the machine: ${fixed(loadavg()[0]!, 1)}\n\n${text}`,
-        raw: rows,
-      },
+      command: `npm run bench -- k6 --seconds ${seconds}`,
+      text: `${versionOf(k6)}; load of the machine: ${fixed(loadavg()[0]!, 1)}\n\n${text}`,
+      raw: rows,
     })
     process.stdout.write(`kept in ${page}\n`)
   }

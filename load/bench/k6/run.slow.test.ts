@@ -36,7 +36,9 @@ test('the steady, life, sessions and http scenarios pass against a real tracker 
   const tracker = startTracker({
     dataDir: join(folder, 'data'),
     log: join(folder, 'log'),
-    ...{ udpPort, httpPort, hosts: ['127.0.0.1'] },
+    udpPort,
+    httpPort,
+    hosts: ['127.0.0.1'],
     more: ['--memory', '64MiB', '--udp-workers', '1'],
   })
   t.after(() => tracker.program.stop())
@@ -70,8 +72,14 @@ async function run(
   const tracker = await openTracker('none', '127.0.0.1')
   t.after(() => tracker.close())
   const bridge = await openBridge(0, 'token', {
-    ...{ seed: 1, timeoutMs: 1000, retransmitMs: 15_000, window: 64, rateMost: 100_000, sources: 4 },
-    ...{ engine: 'auto', owned: false },
+    seed: 1,
+    timeoutMs: 1000,
+    retransmitMs: 15_000,
+    window: 64,
+    rateMost: 100_000,
+    sources: 4,
+    engine: 'auto',
+    owned: false,
   })
   t.after(() => bridge.close())
   const script = join(import.meta.dirname, '../../k6/scenarios', `${scenario}.ts`)
@@ -80,7 +88,9 @@ async function run(
       ...process.env,
       BRIDGE: bridgeAddress(bridge.port, 'token'),
       TARGET: `udp://127.0.0.1:${tracker.port}`,
-      ...{ SECONDS: '5', RATE: String(rate), P99: '60000' },
+      SECONDS: '5',
+      RATE: String(rate),
+      P99: '60000',
     },
     stdio: ['ignore', 'pipe', 'pipe'],
     timeout: TIMEOUT_MS,

@@ -6,7 +6,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Command, InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { printErrorLines, parseOr } from '@skep/cli/errors.ts'
+import { parseOr, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { buildK6, fetchK6, findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { bridgeAddress, newToken } from '../../bridge/command.ts'
@@ -114,13 +114,11 @@ async function run(k6: string, scenario: string, options: Options): Promise<numb
     })
     const udp = bridge.loads()[0]?.report()
     const summary: Summary = {
-      ...{
-        scenario,
-        target: target ?? 'the tracker of this machine',
-        exitCode,
-        at: new Date().toISOString(),
-        metrics: readMetrics(exported),
-      },
+      scenario,
+      target: target ?? 'the tracker of this machine',
+      exitCode,
+      at: new Date().toISOString(),
+      metrics: readMetrics(exported),
       ...(udp === undefined ? {} : { udp }),
     }
     mkdirSync(options.report, { recursive: true })

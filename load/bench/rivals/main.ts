@@ -7,8 +7,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { parseOr } from '@skep/cli/errors.ts'
+import { someOf } from '@skep/testing/harness/suite.ts'
 import { canPin, PINNED, pin } from '../common/pin.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { goals, type Results } from './goals.ts'
@@ -22,7 +23,7 @@ import {
   shapeRow,
 } from './measurements.ts'
 import { printGoals, printResults } from './report.ts'
-import { type Contender, ECHO, findContenders, OURS } from './servers.ts'
+import { type Contender, ECHO, findContenders, OURS, SERVER_NAMES } from './servers.ts'
 
 const ROWS = ['hot', 'cold', 'large', 'rates', 'latency', 'joins', 'memory', 'scaling', 'http'] as const
 type RowName = (typeof ROWS)[number]
@@ -42,12 +43,6 @@ type Options = {
   pinned?: boolean
 }
 
-const readRows = (text: string): RowName[] =>
-  text.split(',').map((name) => {
-    if (!ROWS.includes(name as RowName)) throw new InvalidArgumentError(`rows are ${ROWS.join(', ')}`)
-    return name as RowName
-  })
-
 const command = newCommand(
   'npm run bench -- rivals',
   'Measures ours beside the physical limit and other trackers; see docs/performance/benchmarks.md.',
@@ -55,8 +50,8 @@ const command = newCommand(
   .option('--quick', 'two minutes: the hot shape, fixed rates, joins and memory, few rounds')
   .option('--full', 'also ten million peers')
   .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 7)
-  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, [...ROWS])
-  .option('--only <names>', 'only these contenders', (text) => text.split(','))
+  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, someOf(ROWS), [...ROWS])
+  .option('--only <names>', 'only these contenders', someOf(SERVER_NAMES))
   .option(
     '--beside <tree>',
     'also another version of ours with its packages; repeatable',

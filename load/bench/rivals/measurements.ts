@@ -196,7 +196,11 @@ function joinRowOf(name: string, rate: number, standing: ServerResult): JoinRow 
   if (failed !== undefined) throw new Error(`${standing.name} ${failed}`)
   return {
     name: standing.name === OURS ? name : `${name}, ${standing.name}`,
-    ...{ rate, cpuUs, timesOurs, p50Ms, p99Ms },
+    rate,
+    cpuUs,
+    timesOurs,
+    p50Ms,
+    p99Ms,
     joinsPerSecond: median(rounds.map((m) => m.joinsPerSecond)),
     loss: median(rounds.map((m) => m.loss)),
     threads: rounds.at(-1)!.threads,

@@ -198,6 +198,17 @@ async function findBittorrentTracker(): Promise<Contender | string> {
   }
 }
 
+const FINDERS: [string, (build: boolean) => Contender | string | Promise<Contender | string>][] = [
+  [ECHO, findEcho],
+  [OURS, () => ours],
+  ['opentracker', findOpentracker],
+  ['aquatic', (build) => findAquatic(build)],
+  [AQUATIC_URING, (build) => findAquatic(build, true)],
+  [NPM_TRACKER, findBittorrentTracker],
+]
+
+export const SERVER_NAMES = FINDERS.map(([name]) => name)
+
 /**
  * Returns the available servers, and the reasons why the others are missing. `beside` lists other Skep
  * checkouts.
@@ -209,18 +220,10 @@ export async function findContenders(options: {
 }): Promise<{ contenders: Contender[]; missing: string[] }> {
   const contenders: Contender[] = []
   const missing: string[] = []
-  const finders: [string, () => Contender | string | Promise<Contender | string>][] = [
-    [ECHO, findEcho],
-    [OURS, () => ours],
-    ['opentracker', findOpentracker],
-    ['aquatic', () => findAquatic(options.build)],
-    [AQUATIC_URING, () => findAquatic(options.build, true)],
-    [NPM_TRACKER, findBittorrentTracker],
-  ]
-  const selected = finders.filter(([name]) => options.only?.includes(name) ?? true).map(([, find]) => find)
+  const selected = FINDERS.filter(([name]) => options.only?.includes(name) ?? true).map(([, find]) => find)
   for (const tree of options.beside ?? []) selected.push(() => findBeside(resolve(tree)))
   for (const find of selected) {
-    const found = await find()
+    const found = await find(options.build)
     if (typeof found === 'string') missing.push(found)
     else if (contenders.some(({ name }) => name === found.name))
       missing.push(`a second ${found.name}: trees beside ours need folders of different names`)

@@ -44,7 +44,11 @@ export async function run(): Promise<void> {
           info_hash: `k6-torrent-${String(page % TORRENTS).padStart(9, '0')}`,
           peer_id: `-K60100-${String(page).padStart(12, '0')}`,
           event: 'started',
-          ...{ uploaded: 0, downloaded: 0, left: 1, numwant: 0, offers: [] },
+          uploaded: 0,
+          downloaded: 0,
+          left: 1,
+          numwant: 0,
+          offers: [],
         }),
       )
     }

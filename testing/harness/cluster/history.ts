@@ -99,8 +99,19 @@ export class History {
     const { peers } = this.torrents[torrent]!
     if (peers.length >= MAX_SWARM_SIZE) return undefined
     const peer: Peer = {
-      ...{ torrent, port: FIRST_PORT + peers.length, address, seeder, asked: false, doubt: false },
-      ...{ sinceMs: Infinity, by: '', goneMs: Infinity, goneBy: '', mayLeave: false, waiting: 0, ackMs: 0 },
+      torrent,
+      port: FIRST_PORT + peers.length,
+      address,
+      seeder,
+      asked: false,
+      doubt: false,
+      sinceMs: Infinity,
+      by: '',
+      goneMs: Infinity,
+      goneBy: '',
+      mayLeave: false,
+      waiting: 0,
+      ackMs: 0,
     }
     peers.push(peer)
     return peer

@@ -175,7 +175,10 @@ export class Replicas {
 
   targets(): ReplicaEndpoint[] {
     return this.all.map(({ name, seat, trouble }) => ({
-      ...{ name, address: seat.address, port: UDP_PORT, httpPort: HTTP_PORT },
+      name,
+      address: seat.address,
+      port: UDP_PORT,
+      httpPort: HTTP_PORT,
       disturbed: trouble !== undefined,
     }))
   }
