@@ -154,13 +154,17 @@ class Upgrade {
     )
     await this.move(returns, older)
 
-    // Finish the upgrade. The cluster version rises, and the older version can no longer start.
+    // Finish the upgrade. If the cluster version rises, the older version can no longer start.
     const raise = ['--raise-cluster-version-after', RAISE_VERSION_AFTER]
     replicas.flagsOf = (tree, flags) => deprecatedFlags(tree === THIS_TREE ? [...flags, ...raise] : flags)
     await this.move(returns, THIS_TREE)
-    for (const replica of replicas.all.filter((each) => each !== returns)) await this.move(replica, THIS_TREE)
-    await this.step('the level rises', () => this.waitForClusterVersion(MAX_CLUSTER_VERSION))
-    await this.assertDowngradeRejected((await this.followers())[0]!)
+    if (originalVersion < MAX_CLUSTER_VERSION) {
+      for (const replica of replicas.all.filter((each) => each !== returns))
+        await this.move(replica, THIS_TREE)
+      await this.step('the cluster version rises', () => this.waitForClusterVersion(MAX_CLUSTER_VERSION))
+      await this.assertDowngradeRejected((await this.followers())[0]!)
+    } else
+      this.notes.push(`both versions use cluster version ${originalVersion}, so no downgrade is rejected`)
     await this.transfer((await this.followers())[0]!)
   }
 

@@ -241,8 +241,9 @@ export const rollback: Scenario = {
   alone: true,
   minutes: 12,
   async run(world) {
+    let kept = 0
     await fromRelease(world, async (tag, older) => {
-      const kept = (await clusterVersions(world))[0]!
+      kept = (await clusterVersions(world))[0]!
       const keeping = `helm upgrade from ${older} to ${tag}`
       await roll(world, keeping, () => toThisTree(world, 'never'), checkImage(world, tag))
       await waitForClusterVersion(world, kept)
@@ -256,7 +257,8 @@ export const rollback: Scenario = {
       )
     })
     const { tag, older } = world.target.images
-    await attemptLateRollback(world, older!.tag, tag)
+    if (kept < MAX_CLUSTER_VERSION) await attemptLateRollback(world, older!.tag, tag)
+    else world.say(`  both versions use cluster version ${kept}, so no rollback is rejected`)
   },
   end: uninstallRelease,
 }
