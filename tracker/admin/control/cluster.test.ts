@@ -386,9 +386,9 @@ test('membership requests and their errors are passed through unchanged', async 
   await cluster.removeMember({ member: 'r1' })
   await cluster.transferLeadership({})
   assert.deepEqual(recorded.requests, [
-    { kind: 'promote', who: ['r1', 'r2'] },
-    { kind: 'demote', who: ['r1'] },
-    { kind: 'remove', who: 'r1' },
+    { kind: 'promote', target: ['r1', 'r2'] },
+    { kind: 'demote', target: ['r1'] },
+    { kind: 'remove', target: 'r1' },
     { kind: 'transfer', to: '' },
   ])
   recorded.reply = { ok: false, message: 'the leader is r1', retryable: true } as never

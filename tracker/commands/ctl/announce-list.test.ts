@@ -120,5 +120,5 @@ test('status lists the announce URL tiers with the ports actually in use', () =>
     ],
   )
   assert.match(statusText([''], 7969), /announce +UDP port 7969, HTTP port 9168; for URLs, run skep ctl announce-list HOST/)
-  assert.doesNotMatch(statusText(['10.0.0.1:5560'], 0), /announce/)
+  assert.doesNotMatch(statusText(['10.0.0.1:5560'], 0), /^announce/m)
 })

@@ -196,7 +196,7 @@ const byWebSocket =
     const { controlBuffer: control, producer } = replica
     const parts = { store: replica.buffers, control, producer, relays: port1, requestTimeoutMs: 3000, maxWaiting: 9 }
     const web = await startWebFrontEnd({ ...parts, relayAgents: 'nobody' })
-    const http = { trustedProxies: ['127.0.0.1'], webSockets: web.take, producer: producerBuffers(64, 64) }
+    const http = { trustedProxies: ['127.0.0.1'], webSockets: web.upgrade, producer: producerBuffers(64, 64) }
     const { port } = await setUp(t, { ...http, store: replica.buffers, control })
     t.after(async () => {
       await web.stop()

@@ -51,7 +51,7 @@ class ListingThread implements Listing {
     this.onEnd = onEnd
   }
 
-  async call({ signal, client: asker, ...request }: CallRequest): Promise<CallResponse> {
+  async call({ signal, client: address, ...request }: CallRequest): Promise<CallResponse> {
     if (this.stopped) return errorCallResponse(503, 'unavailable', 'tracker is stopping')
     if (this.pending.size >= MAX_CALLS)
       return errorCallResponse(503, 'unavailable', 'too many concurrent listing requests; try again')
@@ -67,7 +67,7 @@ class ListingThread implements Listing {
       this.pending.delete(id)
     }
     signal.addEventListener('abort', onDisconnect)
-    const client = asker === null ? '' : addressKeyOf(asker)
+    const client = address === null ? '' : addressKeyOf(address)
     const event = await this.send(worker, { kind: 'call', id, client, ...request })
     if (event?.kind !== 'response') {
       end()

@@ -50,7 +50,7 @@ export type WebFrontEnd = {
   /**
    * Takes over an HTTP connection that requests a WebSocket. `rest` holds the bytes read after the request.
    */
-  take(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void
+  upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void
   counters(): Record<string, number>
   /** Closes all clients and removes their peers from the cluster. */
   stop(): Promise<void>
@@ -127,11 +127,11 @@ class FrontEnd implements WebFrontEnd {
     }, REFRESH_MS)
   }
 
-  readonly take: WebFrontEnd['take'] = (socket, handshake, rest, share) => {
+  readonly upgrade: WebFrontEnd['upgrade'] = (socket, handshake, rest, share) => {
     const { sockets, agents } = this
     this.sweeper.wake()
     const handler = handshake.path.endsWith(RELAY_PATH) ? agents : sockets
-    handler.take(socket, handshake, rest, share)
+    handler.upgrade(socket, handshake, rest, share)
   }
 
   private sweep(): boolean {

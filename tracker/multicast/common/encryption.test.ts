@@ -20,9 +20,9 @@ const [OLD, NEW, OTHER] = ['a', 'b', 'c'].map((letter) => sealingKey(letter.repe
 
 test('any valid key decrypts an announcement, and other keys and clusters do not', () => {
   const bytes = encodeNeighbor(CLUSTER, OLD, MESSAGE)
-  assert.deepEqual(decodeNeighbor(bytes, CLUSTER, [NEW, OLD]), { kind: 'said', said: MESSAGE })
-  assert.deepEqual(decodeNeighbor(bytes, CLUSTER, [NEW, OTHER]), { kind: 'sealed' })
-  assert.deepEqual(decodeNeighbor(bytes, 'c2'.repeat(16), [OLD]), { kind: 'stranger', cluster: CLUSTER })
+  assert.deepEqual(decodeNeighbor(bytes, CLUSTER, [NEW, OLD]), { kind: 'message', message: MESSAGE })
+  assert.deepEqual(decodeNeighbor(bytes, CLUSTER, [NEW, OTHER]), { kind: 'invalid' })
+  assert.deepEqual(decodeNeighbor(bytes, 'c2'.repeat(16), [OLD]), { kind: 'other-cluster', cluster: CLUSTER })
   assert.equal(Buffer.from(bytes).includes('192.0.2.1'), false)
 })
 
@@ -31,12 +31,12 @@ test('any flipped bit or truncation is rejected', () => {
   for (let bit = 0; bit < bytes.length * 8; bit++) {
     const damaged = Uint8Array.from(bytes)
     damaged[bit >> 3]! ^= 1 << (bit & 7)
-    assert.notEqual(decodeNeighbor(damaged, CLUSTER, [OLD]).kind, 'said', `bit ${bit}`)
+    assert.notEqual(decodeNeighbor(damaged, CLUSTER, [OLD]).kind, 'message', `bit ${bit}`)
   }
   for (let length = 0; length < bytes.length; length++)
     assert.notEqual(
       decodeNeighbor(bytes.subarray(0, length), CLUSTER, [OLD]).kind,
-      'said',
+      'message',
       `${length} bytes`,
     )
 })

@@ -32,7 +32,7 @@ export class ApiAuthenticator {
    * Returns the permission of a call from `address`. `authorization` is the header's value, or '' if it is
    * absent.
    */
-  rightOf(authorization: string, address: string): RpcPermission {
+  permissionOf(authorization: string, address: string): RpcPermission {
     if (authorization === '') return 'anonymous'
     const bearerToken = parseBearerToken(authorization) ?? ''
     // Always check both kinds of token, regardless of which one matches.

@@ -30,7 +30,7 @@ async function relayed(t: TestContext) {
     tokens.set(name, (await r0.root.addToken({ name, role })).text)
   const relay = new ControlRelay({
     tokens: r0.tokens,
-    rightOf: () => 'invalid',
+    permissionOf: () => 'invalid',
     localEndpoint: `127.0.0.1:${r0.port}`,
     members: async () => [
       { name: 'r0', self: true, controlAddress: '' },

@@ -33,7 +33,7 @@ type Member = { readonly name: string; readonly self: boolean; readonly controlA
 export type ControlRelayOptions = {
   readonly tokens: Pick<Tokens, 'authenticate'>
   /** Returns a token's permission, and counts invalid tokens per address. */
-  readonly rightOf: (authorization: string, address: string) => RpcPermission
+  readonly permissionOf: (authorization: string, address: string) => RpcPermission
   /** host:port of this replica's control API. */
   readonly localEndpoint: string
   readonly members: () => Promise<readonly Member[]>
@@ -92,7 +92,7 @@ export class ControlRelay {
     const authorization = headerOf(request, 'authorization')
     const token = this.options.tokens.authenticate(parseBearerToken(authorization) ?? '')
     if (token === null) {
-      if (this.options.rightOf(authorization, address) === 'rateLimited')
+      if (this.options.permissionOf(authorization, address) === 'rateLimited')
         return errorCallResponse(429, 'resource_exhausted', 'too many invalid tokens from your address')
       return errorCallResponse(
         401,

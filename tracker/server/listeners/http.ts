@@ -51,13 +51,13 @@ export function createControlRelay(
   members: () => Promise<readonly Member[]>,
 ) {
   const authenticator = new ApiAuthenticator(keys, tokens)
-  const rightOf = (authorization: string, address: string): RpcPermission =>
-    authenticator.rightOf(authorization, address)
+  const permissionOf = (authorization: string, address: string): RpcPermission =>
+    authenticator.permissionOf(authorization, address)
   const relay = new ControlRelay({
-    ...{ tokens, rightOf, certificate: tls?.certificate ?? null, members },
+    ...{ tokens, permissionOf, certificate: tls?.certificate ?? null, members },
     localEndpoint: endpointText({ host: localAddressOf(controlHost), port }),
   })
-  return { relay, rightOf, warnings: () => authenticator.warnings() }
+  return { relay, permissionOf, warnings: () => authenticator.warnings() }
 }
 
 /** Starts the HTTP and WebSocket front ends. Rejects with the same errors as `startHttp`. */
@@ -68,7 +68,7 @@ export async function openHttp(
 ): Promise<HttpPort> {
   const {
     relay,
-    rightOf: permissionOf,
+    permissionOf,
     warnings,
   } = createControlRelay(options, controlAccess, async () => (await replica.status()).members)
   const listing = startListing(replica.store, (error) =>
@@ -85,7 +85,7 @@ export async function openHttp(
       peerNames: options.named,
     }),
     app: webUiFile,
-    webSockets: web.take,
+    webSockets: web.upgrade,
   })
   return {
     ...{ port: http.port, hosts: http.hosts, failed: http.failed, counters: () => http.counters() },

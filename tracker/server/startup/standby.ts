@@ -84,7 +84,7 @@ async function openStandbyHttp(
   const { config } = setup
   const control = controlBuffer()
   new Control(control).setState(STOPPING)
-  const { relay, rightOf: permissionOf } = createControlRelay(
+  const { relay, permissionOf } = createControlRelay(
     { ...config, tls },
     controlListener,
     async () => members,

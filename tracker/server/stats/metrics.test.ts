@@ -56,7 +56,7 @@ const sources = (replica: () => Promise<ReplicaStats>): MetricSources => ({
   udp: () => ({ ...sumCounters([]), badConnectionId: 5, pendingNow: 6 }),
   http: () => ({ ...httpCounts(), announces: 7, connectionsNow: 8, pendingNow: 0, waitingNow: 9 }),
   web: () => ({ ...webCounts(), offers: 13, socketsNow: 14 }),
-  controlApi: () => ({ ...controlCounts(), invalidTokens: 2 }),
+  controlApi: () => ({ ...controlCounts(), wrongTokens: 2 }),
   certificates: () => ({ public: { expiresAt: 1_800_000_000_000, error: 'truncated file' } }),
   lostLines: () => 11,
   listErrors: () => ({ allow: '', deny: 'no such file' }),

@@ -36,7 +36,7 @@ class Fixture {
   async open(t: TestContext): Promise<void> {
     this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
       const fields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
-      this.sockets.take(socket, { method, path: url, query: '', passkey: null, fields }, rest, {
+      this.sockets.upgrade(socket, { method, path: url, query: '', passkey: null, fields }, rest, {
         from: { v6: false, words: new Int32Array(4) },
         hasRoom: () => this.left > 0,
         use: () => this.left--,

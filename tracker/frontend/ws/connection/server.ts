@@ -95,7 +95,7 @@ export class WebSockets {
   }
 
   /** Completes the WebSocket handshake. `rest` holds the bytes read after the request. */
-  take(socket: Duplex, { method, path, passkey, fields }: Handshake, rest: Buffer, share: Share): void {
+  upgrade(socket: Duplex, { method, path, passkey, fields }: Handshake, rest: Buffer, share: Share): void {
     const headers: Record<string, string> = {}
     for (const [name, value] of fields)
       headers[name] = headers[name] === undefined ? value : `${headers[name]}, ${value}`

@@ -43,8 +43,8 @@ class Replica {
     this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
       const fields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
       const from = { v6: false, words: new Int32Array(4) }
-      const share = { from, room: () => true, use: () => {}, later: () => {} }
-      this.sockets.take(socket, { method, path: url, query: '', passkey: null, fields }, rest, share)
+      const share = { from, hasRoom: () => true, use: () => {}, defer: () => {} }
+      this.sockets.upgrade(socket, { method, path: url, query: '', passkey: null, fields }, rest, share)
     })
     await once(this.server.listen(0, '127.0.0.1'), 'listening')
     t.after(() => {

@@ -93,7 +93,7 @@ export class AgentSockets {
     return this.webUiClients
   }
 
-  take(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void {
+  upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void {
     const headers = Object.fromEntries(handshake.fields)
     const request = { method: handshake.method, url: handshake.path, headers } as unknown as IncomingMessage
     this.server.handleUpgrade(request, socket, rest, (webSocket) => {
