@@ -201,8 +201,8 @@ test('disconnects a client that does not read its response and releases the buff
   const stream = session.request({ ':path': '/metrics' })
   stream.on('error', () => {})
   await once(stream, 'response')
-  const { heldBytes } = front as unknown as { heldBytes: number }
-  assert.ok(heldBytes > 0)
+  const { bufferedBytes } = front as unknown as { bufferedBytes: number }
+  assert.ok(bufferedBytes > 0)
   sweepAfter(front, 29_000)
   assert.equal(front.counters().sessionsTimedOut, 0)
   const closed = once(session, 'close')
@@ -210,7 +210,7 @@ test('disconnects a client that does not read its response and releases the buff
   await closed
   await until(() => front.counters().connectionsNow === 0)
   assert.equal(front.counters().sessionsTimedOut, 1)
-  assert.equal((front as unknown as { heldBytes: number }).heldBytes, 0)
+  assert.equal((front as unknown as { bufferedBytes: number }).bufferedBytes, 0)
 })
 
 test('releases a connection at once when the client closes it without GOAWAY', async (t) => {
