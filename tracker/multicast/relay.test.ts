@@ -20,12 +20,21 @@ const native = await import('./relay.ts').catch((error: Error) => error)
 const skip = native instanceof Error && `ffi: ${native.message}`
 
 const LO = {
-  ...{ name: 'lo', index: 1 },
+  name: 'lo',
+  index: 1,
   addresses: [{ address: '127.0.0.1', prefix: 8 }],
 }
 const STATE: ReplicaState = {
-  ...{ name: 'r0', clusterId: 'c0'.repeat(16), isLeader: true, leader: 'r0', members: ['r0'] },
-  ...{ udpPort: 6969, httpPort: 8168, hosts: ['0.0.0.0'], lsd: false, number: 1 },
+  name: 'r0',
+  clusterId: 'c0'.repeat(16),
+  isLeader: true,
+  leader: 'r0',
+  members: ['r0'],
+  udpPort: 6969,
+  httpPort: 8168,
+  hosts: ['0.0.0.0'],
+  lsd: false,
+  number: 1,
 }
 
 type ForwardedRequest = {
@@ -76,8 +85,14 @@ async function setUp(replica: (forwarded: ForwardedRequest) => void) {
     onForeignCluster: () => {},
   })
   const relay = new Relay({
-    ...{ link: LO, groups: [group], replica: { host: '127.0.0.1', port: port.address().port } },
-    ...{ counts, clocks, presence, onReplicaResponding: () => {}, onUnknownNeighbor: () => {} },
+    link: LO,
+    groups: [group],
+    replica: { host: '127.0.0.1', port: port.address().port },
+    counts,
+    clocks,
+    presence,
+    onReplicaResponding: () => {},
+    onUnknownNeighbor: () => {},
   })
   const relayLoop = new RelayLoop((_, error) => assert.fail(String(error)))
   relayLoop.serve([relay])

@@ -159,7 +159,11 @@ export class Sidecar {
       onForeignCluster: (cluster) => this.warnForeignCluster(cluster),
     })
     return new Relay({
-      ...{ link, counts, clocks, presence, replica: config.replica },
+      link,
+      counts,
+      clocks,
+      presence,
+      replica: config.replica,
       groups: groupsOn(link, config),
       onReplicaResponding: () => this.logState(),
       onUnknownNeighbor: () => {

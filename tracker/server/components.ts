@@ -5,18 +5,18 @@ import { closeSync } from 'node:fs'
 import { networkInterfaces, totalmem } from 'node:os'
 import type { Source } from '@skep/cli/options/layers.ts'
 import { showBytes } from '@skep/cli/options/values.ts'
-import { hasPeers, replicaAddressOf } from '../config/validation.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/types.ts'
+import { hasPeers, replicaAddressOf } from '../config/validation.ts'
+import { createEventFd, nativeUdp, type UdpWorkers } from '../frontend/udp/start.ts'
 import { addressOf } from '../replica/directory/directory.ts'
-import type { Pem } from '../replica/transport/auth/certificates.ts'
 import type { ClusterOptions } from '../replica/thread/common/messages.ts'
+import type { Pem } from '../replica/transport/auth/certificates.ts'
 import { WINDOW_MS } from '../swarm/credentials/connection-id.ts'
 import type { Settings } from '../swarm/table/settings.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { type ProducerBuffers, producerBuffers } from '../threads/producer.ts'
 import { Control, controlBuffer } from '../threads/state.ts'
-import { createEventFd, nativeUdp, type UdpWorkers } from '../frontend/udp/start.ts'
 
 /** Maximum number of uncommitted changes per front end. Must be a power of two. */
 const MAX_PENDING_COMMITS = 32_768
@@ -61,7 +61,10 @@ export async function allocateSharedMemory(config: TrackerConfig) {
 }
 
 /** Returns the addresses to listen on. The default `::` is omitted if the machine has no IPv6 address. */
-export function listenHostsOf(config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>): readonly string[] {
+export function listenHostsOf(
+  config: TrackerConfig,
+  sources: ReadonlyMap<ConfigKey, Source>,
+): readonly string[] {
   if (sources.get('hosts') !== 'default') return config.hosts
   const hasIpv6 = Object.values(networkInterfaces()).some((list) =>
     list?.some(({ family }) => family === 'IPv6'),
@@ -111,7 +114,11 @@ export const udpWarnings = (
 ]
 
 /** Returns warnings about AF_XDP, including that it bypasses the firewall. */
-const xdpWarnings = (config: TrackerConfig, { queues, errors }: UdpWorkers['xdp'], reason: string): string[] =>
+const xdpWarnings = (
+  config: TrackerConfig,
+  { queues, errors }: UdpWorkers['xdp'],
+  reason: string,
+): string[] =>
   config.udpEngine !== 'xdp'
     ? []
     : queues === 0
@@ -151,7 +158,8 @@ export const clusterOptionsOf = (
         address: replicaAddressOf(config)!,
         host: config.replicaHost,
         join: config.join.length > 0 ? config.join : null,
-        ...{ networkKeys, seedAddresses },
+        networkKeys,
+        seedAddresses,
         certificates:
           pem === null
             ? null

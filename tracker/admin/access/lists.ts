@@ -103,14 +103,12 @@ export async function openAccessFiles(
         const digestPath = join(config.dataDir, `${initial.name}-list.seen`)
         await commitInitialList(initial, { clusterId, digestPath }, changes, replica, until, log)
         const options = {
-          ...{
-            path: initial.path,
-            option: initial.option,
-            entryType: initial.entryType,
-            clusterId,
-            digestPath,
-            log,
-          },
+          path: initial.path,
+          option: initial.option,
+          entryType: initial.entryType,
+          clusterId,
+          digestPath,
+          log,
           commit: ({ bytes }: InfoHashes) => commit(changes, initial.list, bytes),
           activeEntryCount: () => changes.access(initial.list).entries,
         }

@@ -35,7 +35,9 @@ export function isHostAllowed(host: string | undefined, names: readonly string[]
   const name = hostName(host)
   if (name === null) return false
   if (isIP(name) !== 0 || name === 'localhost') return true
-  return names.some((allowed) => name === allowed.toLowerCase() || name.startsWith(`${allowed.toLowerCase()}.`))
+  return names.some(
+    (allowed) => name === allowed.toLowerCase() || name.startsWith(`${allowed.toLowerCase()}.`),
+  )
 }
 
 /**
@@ -49,7 +51,11 @@ export function authenticate(
   isPublic: boolean,
 ): AuthResult {
   if (!isHostAllowed(headers.host, names))
-    return rejection(403, 'permission_denied', "the Host header does not name this replica; use the replica's IP address")
+    return rejection(
+      403,
+      'permission_denied',
+      "the Host header does not name this replica; use the replica's IP address",
+    )
   if (headers.origin !== undefined && !isHostAllowed(headers.origin.replace(/^\w+:\/\//, ''), names))
     return rejection(403, 'permission_denied', 'cross-origin requests to the control API are not allowed')
   if (isPublic) return { kind: 'open' }
@@ -66,7 +72,10 @@ const INVALID_TOKEN_MESSAGE = 'invalid token: it was revoked, has expired or bel
 
 const rejection = (status: number, code: string, message: string, isInvalidToken = false): AuthRejection => ({
   kind: 'refused',
-  ...{ status, code, message, isInvalidToken },
+  status,
+  code,
+  message,
+  isInvalidToken,
 })
 
 /** Returns the bearer token of an `Authorization` header, or null if there is none. */

@@ -6,10 +6,10 @@ import { Code, ConnectError } from '@connectrpc/connect'
 import { Cluster, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
 import { type ControlledReplica, clusterRoutes } from '../control/cluster.ts'
-import { METHOD_RULES, hasRole, ROLES, type Role } from './roles.ts'
-import { startControlServer } from '../control/server.ts'
-import { digestOf, type StoredToken, Tokens } from './tokens.ts'
 import { RUNNING_STUBS } from '../control/fixture.case.ts'
+import { startControlServer } from '../control/server.ts'
+import { hasRole, METHOD_RULES, ROLES, type Role } from './roles.ts'
+import { digestOf, type StoredToken, Tokens } from './tokens.ts'
 
 test('every method of the service has a required role', () => {
   assert.deepEqual(Object.keys(METHOD_RULES).sort(), Cluster.methods.map((method) => method.localName).sort())
@@ -31,7 +31,10 @@ async function startFixture(t: TestContext) {
   tokens.setRoot(['made-from-the-network-key'])
   tokens.setStoredLookup((digest) => stored.get(Buffer.from(digest).toString('hex')) ?? null)
   const server = await startControlServer({
-    ...{ controlHost: '127.0.0.1', controlPort: 0, tokens, routes: clusterRoutes(REPLICA) },
+    controlHost: '127.0.0.1',
+    controlPort: 0,
+    tokens,
+    routes: clusterRoutes(REPLICA),
     audit: () => {},
     live: () => ({ ok: true, reason: '' }),
   })

@@ -74,7 +74,10 @@ export async function startFixture(
     ...RUNNING_STUBS,
   }
   const server = await startControlServer({
-    ...{ controlHost: '127.0.0.1', controlPort: 0, tokens, routes: clusterRoutes(replica) },
+    controlHost: '127.0.0.1',
+    controlPort: 0,
+    tokens,
+    routes: clusterRoutes(replica),
     audit: (audited) => audits.push(audited),
     passkeyMetrics: () => passkeyMetrics((slot) => changes.credentials.page('passkey', slot)),
     live: () => ({ ok: true, reason: '' }),

@@ -14,19 +14,26 @@ type Series = {
 /** The per-passkey metrics. docs/reference/metrics.md is generated from this table. */
 export const PASSKEY_METRICS: readonly Series[] = [
   {
-    ...{ name: 'skep_passkey_uploaded_bytes_total', kind: 'counter' },
-    ...{ help: 'Uploaded bytes reported by clients with this passkey', read: (t) => t.uploadedBytes },
+    name: 'skep_passkey_uploaded_bytes_total',
+    kind: 'counter',
+    help: 'Uploaded bytes reported by clients with this passkey',
+    read: (t) => t.uploadedBytes,
   },
   {
-    ...{ name: 'skep_passkey_downloaded_bytes_total', kind: 'counter' },
-    ...{ help: 'Downloaded bytes reported by clients with this passkey', read: (t) => t.downloadedBytes },
+    name: 'skep_passkey_downloaded_bytes_total',
+    kind: 'counter',
+    help: 'Downloaded bytes reported by clients with this passkey',
+    read: (t) => t.downloadedBytes,
   },
   {
-    ...{ name: 'skep_passkey_announces_total', kind: 'counter' },
-    ...{ help: 'Announces whose bytes were counted', read: (t) => t.announces },
+    name: 'skep_passkey_announces_total',
+    kind: 'counter',
+    help: 'Announces whose bytes were counted',
+    read: (t) => t.announces,
   },
   {
-    ...{ name: 'skep_passkey_peers', kind: 'gauge' },
+    name: 'skep_passkey_peers',
+    kind: 'gauge',
     help: 'Current peers with this passkey',
     read: (t) => t.peers,
   },

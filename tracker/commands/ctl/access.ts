@@ -5,9 +5,9 @@ import { readFileSync } from 'node:fs'
 import { UsageError } from '@skep/cli/command.ts'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { suggestion } from '@skep/cli/suggest.ts'
+import { counted } from '@skep/wire/format.ts'
 import { formatNetwork } from '@skep/wire/net/network.ts'
 import { AccessList, AccessOperation } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { counted } from '@skep/wire/format.ts'
 import {
   INFO_HASH,
   infoHashes,
@@ -15,8 +15,8 @@ import {
   NETWORK,
   readInfoHashes,
 } from '../../admin/access/info-hash-list.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { toJson } from './common/format.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const ACCESS_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -68,7 +68,9 @@ async function access(
       return print(
         JSON.stringify(
           {
-            ...{ list: listName, active: response.active, revision: response.revision },
+            list: listName,
+            active: response.active,
+            revision: response.revision,
             ...(networks ? { networks: hashes } : { infoHashes: hashes }),
           },
           null,

@@ -100,7 +100,8 @@ test('status lists the announce URL tiers with the ports actually in use', () =>
   const statusText = (addresses: string[], udpPort: number): string =>
     statusTable(
       create(StatusResponseSchema, {
-        ...{ udpPort, httpPort: 9168 },
+        udpPort,
+        httpPort: 9168,
         raft: {
           memberId: 1n,
           members: addresses.map((address, i) => ({ id: BigInt(i + 1), name: `r${i}`, address })),
@@ -119,6 +120,9 @@ test('status lists the announce URL tiers with the ports actually in use', () =>
       'tier 6: ws://10.0.0.2:9168/announce',
     ],
   )
-  assert.match(statusText([''], 7969), /announce +UDP port 7969, HTTP port 9168; for URLs, run skep ctl announce-list HOST/)
+  assert.match(
+    statusText([''], 7969),
+    /announce +UDP port 7969, HTTP port 9168; for URLs, run skep ctl announce-list HOST/,
+  )
   assert.doesNotMatch(statusText(['10.0.0.1:5560'], 0), /^announce/m)
 })

@@ -58,7 +58,9 @@ test('HTTPS works with the right CA or a pinned certificate, and explains each T
   const serve = async (name: string | null): Promise<string> => {
     const certificate = name && (await openCertificate({ cert: at(`${name}.crt`), key: at(`${name}.key`) }))
     const server = await startControlServer({
-      ...{ controlHost: '127.0.0.1', controlPort: 0, live: () => ({ ok: true, reason: '' }) },
+      controlHost: '127.0.0.1',
+      controlPort: 0,
+      live: () => ({ ok: true, reason: '' }),
       tokens: { authenticate: () => null, isStillValid: () => false },
       audit: () => {},
       routes: () => {},

@@ -19,8 +19,10 @@ export function changesOf({ reset, swarms, gone, peers }: Omit<WatchSwarmsRespon
     ...gone.map((infoHash) => ({ change: 'gone', infoHash: hex(infoHash) })),
     ...swarms.map((swarm) => ({ change: 'swarm', ...swarmJson(swarm) })),
     ...peers.map((swarmPeers) => ({
-      ...{ change: 'peers', infoHash: hex(swarmPeers.infoHash) },
-      ...{ peers: swarmPeers.peers.map(peerJson), moreCount: swarmPeers.moreCount },
+      change: 'peers',
+      infoHash: hex(swarmPeers.infoHash),
+      peers: swarmPeers.peers.map(peerJson),
+      moreCount: swarmPeers.moreCount,
     })),
   ]
 }

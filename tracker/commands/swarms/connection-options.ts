@@ -5,8 +5,6 @@ import type { AgentOptions } from 'node:https'
 import { Code } from '@connectrpc/connect'
 import type { Command } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
-import { addConfigFlags, configOf } from '../../config/table.ts'
-import { CA_OPTION, secureOptions } from '../ctl/common/tls-options.ts'
 import {
   controlToken,
   listingToken,
@@ -14,9 +12,11 @@ import {
   networkKeyPath,
   readNetworkKeys,
 } from '../../admin/keys/network-key.ts'
-import { tokenSourceOf, TOKEN_FILE } from '../../admin/keys/token-file.ts'
-import { parseEndpoints } from './base-urls.ts'
+import { TOKEN_FILE, tokenSourceOf } from '../../admin/keys/token-file.ts'
+import { addConfigFlags, configOf } from '../../config/table.ts'
+import { CA_OPTION, secureOptions } from '../ctl/common/tls-options.ts'
 import { CallError, FailoverClient } from './api-client.ts'
+import { parseEndpoints } from './base-urls.ts'
 
 /** `read` allows listing swarms. `control` allows everything. */
 type Permission = 'read' | 'control'
@@ -49,13 +49,15 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
   const baseUrls = parseEndpoints(http ?? '127.0.0.1', config.httpPort)
   const urls = secure === null ? baseUrls : baseUrls.map((url) => url.replace(/^http:/, 'https:'))
   const connection = tokenSourceOf(tokenFile, environment)
-  if (connection !== null) return { urls, secure, source: connection.source, tokens: async () => [await connection.read()] }
+  if (connection !== null)
+    return { urls, secure, source: connection.source, tokens: async () => [await connection.read()] }
   const path = networkKeyPath(config.dataDir, config.networkKeyFile)
   const deriveToken = { read: listingToken, control: controlToken }
   const hint =
     "set --data-dir to the replica's data directory, --network-key-file to its key, or --token-file to a token"
   return {
-    ...{ urls, secure },
+    urls,
+    secure,
     source: `${path}; ${hint}`,
     tokens: async (permission) => {
       try {

@@ -16,7 +16,8 @@ export const swarmJson = ({
   completed,
   publication: metadata,
 }: Listed): object => ({
-  ...{ infoHash: hex(infoHash), name: metadata?.name ?? null },
+  infoHash: hex(infoHash),
+  name: metadata?.name ?? null,
   ...(metadata === undefined
     ? {}
     : {
@@ -26,11 +27,17 @@ export const swarmJson = ({
         private: metadata.private,
         ageSeconds: Number(metadata.ageSeconds),
       }),
-  ...{ seeders, leechers, completed },
+  seeders,
+  leechers,
+  completed,
 })
 
 export const peerJson = (peer: SwarmPeer): object => ({
-  ...{ peerId: peer.peerId.length === 0 ? null : hex(peer.peerId), address: peer.address || null },
-  ...{ port: peer.port, seeder: peer.seeder, leftBytes: Number(peer.leftBytes) },
-  ...{ downloadedBytes: Number(peer.downloadedBytes), uploadedBytes: Number(peer.uploadedBytes) },
+  peerId: peer.peerId.length === 0 ? null : hex(peer.peerId),
+  address: peer.address || null,
+  port: peer.port,
+  seeder: peer.seeder,
+  leftBytes: Number(peer.leftBytes),
+  downloadedBytes: Number(peer.downloadedBytes),
+  uploadedBytes: Number(peer.uploadedBytes),
 })

@@ -9,7 +9,8 @@ import { SwarmState } from './swarm-state.ts'
 
 const hash = (n: number) => new Uint8Array(20).fill(n)
 const swarm = (n: number, seeders: number, name?: string, ageSeconds = 0n) => ({
-  ...{ infoHash: hash(n), seeders },
+  infoHash: hash(n),
+  seeders,
   ...(name === undefined ? {} : { publication: { name, ageSeconds } }),
 })
 const message = (init: MessageInitShape<typeof WatchSwarmsResponseSchema>) =>
@@ -50,7 +51,9 @@ test('sorting matches the tracker, with unpublished swarms last by name and age'
 test('each change becomes a separate JSON object', () => {
   const peer = { peerId: hash(7), address: '', port: 0, leftBytes: 3n }
   const init = message({
-    ...{ reset: true, swarms: [swarm(1, 1, 'a\nb')], gone: [hash(2)] },
+    reset: true,
+    swarms: [swarm(1, 1, 'a\nb')],
+    gone: [hash(2)],
     peers: [{ infoHash: hash(1), peers: [peer], moreCount: 4 }],
   })
   const [reset, gone, item, peers] = changesOf(init) as Record<string, unknown>[]

@@ -46,6 +46,8 @@ export function listSwarms(
 /** Converts a row to a message. `nowMs` is the cluster time. */
 export const listedSwarmOf = (row: SwarmRow, nowMs: number): MessageInitShape<typeof ListedSwarmSchema> => ({
   infoHash: new Uint8Array(row.hash.buffer.slice(0)),
-  ...{ seeders: row.seeders, leechers: row.leechers, completed: row.completed },
+  seeders: row.seeders,
+  leechers: row.leechers,
+  completed: row.completed,
   ...(row.published ? { publication: publicationMessage(publicationOf(row.publication), nowMs) } : {}),
 })

@@ -95,8 +95,13 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     const { peers } = (await next(some)).peers[0]!
     const { $typeName: _, ...found } = peers.find(({ seeder }) => !seeder)!
     assert.deepEqual(found, {
-      ...{ peerId: hash(99), address: '8.8.8.9', port: 7009, seeder: false },
-      ...{ downloadedBytes: 2n ** 33n, leftBytes: 5n, uploadedBytes: 0n },
+      peerId: hash(99),
+      address: '8.8.8.9',
+      port: 7009,
+      seeder: false,
+      downloadedBytes: 2n ** 33n,
+      leftBytes: 5n,
+      uploadedBytes: 0n,
     })
     const ends = all.next()
     abort.abort()
@@ -137,8 +142,11 @@ test('an idle stream ends when the client closes its side', async (t) => {
   await until(() => front.counters().connectionsNow === 0)
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const stream = session.request({
-    ...{ ':method': 'POST', ':path': '/skep.tracker.v1.Tracker/WatchSwarms', authorization: 'Bearer reads' },
-    ...{ 'content-type': 'application/connect+json', 'x-forwarded-for': '8.8.8.8' },
+    ':method': 'POST',
+    ':path': '/skep.tracker.v1.Tracker/WatchSwarms',
+    authorization: 'Bearer reads',
+    'content-type': 'application/connect+json',
+    'x-forwarded-for': '8.8.8.8',
   })
   stream.on('error', () => {})
   stream.end(WATCH_REQUEST)

@@ -17,7 +17,7 @@ import { monotonicMs } from '../../threads/state.ts'
 import { ChangeScanner } from './changes.ts'
 import { SwarmFilter } from './filter.ts'
 import { listedSwarmOf } from './list.ts'
-import { type Watch, AllSwarmsWatch, SelectedSwarmsWatch, type WatchUpdate } from './watch.ts'
+import { AllSwarmsWatch, SelectedSwarmsWatch, type Watch, type WatchUpdate } from './watch.ts'
 
 /** Maximum number of streams in total and per address (per /64 for IPv6). */
 const MAX_STREAMS = 64
@@ -136,9 +136,14 @@ const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<boolean> =
   sleep(Math.max(0, ms), true, { signal }).catch(() => false)
 
 const messageOf = ({ reset, more, swarms, gone, peers }: WatchUpdate<Listed>): Message => ({
-  ...{ reset, more, swarms: [...swarms], gone: [...gone] },
+  reset,
+  more,
+  swarms: [...swarms],
+  gone: [...gone],
   peers: peers.map(({ infoHash, peers: all, more: moreCount }) => ({
-    ...{ infoHash, peers: all.map(peerOf), moreCount },
+    infoHash,
+    peers: all.map(peerOf),
+    moreCount,
   })),
 })
 
@@ -154,7 +159,8 @@ function peerOf({ kind, bytes, seeder, details }: SwarmPeer): MessageInitShape<t
   return {
     ...where,
     peerId: new Uint8Array(details.buffer.slice(0, 20)),
-    ...{ downloadedBytes: view.getBigUint64(24), leftBytes: view.getBigUint64(32) },
+    downloadedBytes: view.getBigUint64(24),
+    leftBytes: view.getBigUint64(32),
     uploadedBytes: view.getBigUint64(40),
   }
 }

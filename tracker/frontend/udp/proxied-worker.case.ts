@@ -2,13 +2,21 @@
 // replica that commits on demand.
 
 import { hash20 } from '@skep/testing/harness/udp-client.ts'
-import { isMapped, mappedAddress, ProxyHeader, SPP, SPP_BYTES, writeProxyV2, writeSpp } from '@skep/wire/net/proxy-header.ts'
+import {
+  isMapped,
+  mappedAddress,
+  ProxyHeader,
+  SPP,
+  SPP_BYTES,
+  writeProxyV2,
+  writeSpp,
+} from '@skep/wire/net/proxy-header.ts'
 import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
 import { LocalPeers } from './filter/local-peers.ts'
-import { packetBench } from './packet-bench.case.ts'
 import { LocalReplica } from './local-replica.case.ts'
+import { packetBench } from './packet-bench.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
 import { UDP_COUNTERS, type UdpCounter } from './socket/counters.ts'
@@ -31,7 +39,12 @@ function socketInMemory() {
   const outbox = new Outbox(4, BATCH, 1238)
   const raw = (words: Int32Array): Uint8Array => new Uint8Array(words.buffer, words.byteOffset)
   const socket: UdpSocket = {
-    ...{ family: 4, port: 5557, receiveBufferBytes: 0, inbox, outbox, sendErrors: 0 },
+    family: 4,
+    port: 5557,
+    receiveBufferBytes: 0,
+    inbox,
+    outbox,
+    sendErrors: 0,
     receive() {
       const batch = arriving.splice(0, BATCH)
       for (const [i, { from, port, bytes }] of batch.entries()) {
@@ -72,7 +85,13 @@ export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
   const clock = [10_000]
   const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
   const attachment = { host, port: 0, trusted, optional: false }
-  const port = new ProxiedPort({ socket, listener: attachment, counts, maxResponseBytes: 1200, now: () => clock[0]! })
+  const port = new ProxiedPort({
+    socket,
+    listener: attachment,
+    counts,
+    maxResponseBytes: 1200,
+    now: () => clock[0]!,
+  })
   const outcomes = new OutcomeRing(producer.outcomes)
   const parts = { sockets: [port.direct, port.group], packets, pending, ring, refreshes, outcomes, control }
   const more = { counts, coalescer: new WakeupCoalescer(0), requestTimeoutMs: 3500, maxWaiting: BATCH, now }
@@ -125,9 +144,20 @@ export const connect = (transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'connect', transactionId })
 export const join = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({
-    ...{ kind: 'announce', connectionId, transactionId, infoHash: hash20(1), downloaded: 0n, left: 1n },
-    ...{ uploaded: 0n, event: EVENT_STARTED, ip: 0, key: transactionId, numWant: 10 },
-    ...{ peerId: hash20(transactionId), port: 1000 + transactionId, urlData: new Uint8Array(0) },
+    kind: 'announce',
+    connectionId,
+    transactionId,
+    infoHash: hash20(1),
+    downloaded: 0n,
+    left: 1n,
+    uploaded: 0n,
+    event: EVENT_STARTED,
+    ip: 0,
+    key: transactionId,
+    numWant: 10,
+    peerId: hash20(transactionId),
+    port: 1000 + transactionId,
+    urlData: new Uint8Array(0),
   })
 export const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hash20(1)] })

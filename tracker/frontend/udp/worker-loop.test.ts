@@ -4,7 +4,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { hash20 } from '@skep/testing/harness/udp-client.ts'
-import { decodeUdpResponse, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED, encodeRequest, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import {
+  decodeUdpResponse,
+  EVENT_NONE,
+  EVENT_STARTED,
+  EVENT_STOPPED,
+  encodeRequest,
+  type UdpResponse,
+} from '@skep/wire/tracker/udp-tracker.ts'
 import { ID_KEY_WORDS, WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
 import { clusterVersionEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
@@ -12,8 +19,8 @@ import { C_ID_KEYS, T_SEQUENCE } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
-import { packetBench } from './packet-bench.case.ts'
 import { LocalReplica } from './local-replica.case.ts'
+import { packetBench } from './packet-bench.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
 import { ANNOUNCES, BUSY_SWARMS } from './socket/counters.ts'
 import { AF_INET, Inbox, Outbox } from './socket/slots.ts'
@@ -32,7 +39,12 @@ function socketInMemory() {
   const inbox = new Inbox(4, BATCH)
   const outbox = new Outbox(4, BATCH, MAX_RESPONSE_BYTES)
   const socket: UdpSocket = {
-    ...{ family: 4, port: 6969, receiveBufferBytes: 0, inbox, outbox, sendErrors: 0 },
+    family: 4,
+    port: 6969,
+    receiveBufferBytes: 0,
+    inbox,
+    outbox,
+    sendErrors: 0,
     receive() {
       const batch = arriving.splice(0, BATCH)
       for (const [i, bytes] of batch.entries()) {
@@ -92,9 +104,20 @@ function worker(replica = new LocalReplica(16 << 20)) {
 const connect = (transactionId: number): Uint8Array => encodeRequest({ kind: 'connect', transactionId })
 const join = (connectionId: bigint, transactionId: number, event = EVENT_STARTED): Uint8Array =>
   encodeRequest({
-    ...{ kind: 'announce', connectionId, transactionId, infoHash: hash20(1), downloaded: 0n, left: 1n },
-    ...{ uploaded: 0n, event, ip: 0, key: transactionId, numWant: 0 },
-    ...{ peerId: hash20(transactionId), port: 1000 + transactionId, urlData: new Uint8Array(0) },
+    kind: 'announce',
+    connectionId,
+    transactionId,
+    infoHash: hash20(1),
+    downloaded: 0n,
+    left: 1n,
+    uploaded: 0n,
+    event,
+    ip: 0,
+    key: transactionId,
+    numWant: 0,
+    peerId: hash20(transactionId),
+    port: 1000 + transactionId,
+    urlData: new Uint8Array(0),
   })
 const refresh = (connectionId: bigint, transactionId: number): Uint8Array =>
   join(connectionId, transactionId, EVENT_NONE)

@@ -85,7 +85,7 @@ class SocketState {
    * Announces postponed because their swarm was being written. Most of them change nothing and need not be
    * logged.
    */
-  readonly putOff: RequestQueue
+  readonly postponed: RequestQueue
   readonly backlog = new Backlog()
   /** True if the socket carries multicast requests. */
   readonly isMulticast: boolean
@@ -101,7 +101,7 @@ class SocketState {
     this.number = number
     this.socket = socket
     this.waiting = new RequestQueue(socket.family, maxWaiting, socket.inbox.routeWords)
-    this.putOff = new RequestQueue(socket.family, MAX_POSTPONED, socket.inbox.routeWords)
+    this.postponed = new RequestQueue(socket.family, MAX_POSTPONED, socket.inbox.routeWords)
     this.isMulticast = socket.isMulticast === true
     this.idleSkipIterations =
       isOnlySocket || this.isMulticast || socket.pollsWithoutSyscall === true ? 0 : IDLE_SKIP_ITERATIONS
@@ -124,12 +124,12 @@ export class WorkerLoop {
   /** True if a retry found its swarm still being written. The writer then needs a core, possibly this one. */
   writerBlocked = false
 
-  constructor(parts: WorkerLoopOptions) {
-    this.options = parts
-    this.socketStates = parts.sockets.map(
-      (socket, i) => new SocketState(i, socket, parts.maxWaiting, parts.sockets.length === 1),
+  constructor(options: WorkerLoopOptions) {
+    this.options = options
+    this.socketStates = options.sockets.map(
+      (socket, i) => new SocketState(i, socket, options.maxWaiting, options.sockets.length === 1),
     )
-    this.publishedTail = parts.ring.tail
+    this.publishedTail = options.ring.tail
   }
 
   /** Runs one iteration. Returns false if there appears to be nothing left to do. */
@@ -151,7 +151,7 @@ export class WorkerLoop {
     if (control.canSendCommitted(now)) busy = this.processOutcomes()
     else if (this.options.outcomes.available()) this.sleepMs = NO_LEASE_SLEEP_MS
     let waiting = 0
-    let retry = pending.retryCount
+    let retries = pending.retryCount
     for (let p = 0; p < this.socketStates.length; p++) {
       const socketState = this.socketStates[p]!
       if (socketState.waiting.count > 0) {
@@ -159,14 +159,14 @@ export class WorkerLoop {
         else if (socketState.isMulticast) this.handleWaitingMulticast(socketState)
         else busy = this.handleWaiting(socketState) || busy
       }
-      if (socketState.putOff.count > 0) this.retryPostponed(socketState, serving)
+      if (socketState.postponed.count > 0) this.retryPostponed(socketState, serving)
       if (state !== STOPPING && this.receive(socketState, serving)) busy = true
       if (socketState.socket.outbox.count > 0) this.send(socketState, socketState.socket.inbox)
       waiting += socketState.waiting.count
-      retry += socketState.putOff.count
+      retries += socketState.postponed.count
     }
     if (waiting > 0) this.sleepMs = NO_LEASE_SLEEP_MS
-    if (retry > 0) this.sleepMs = RETRY_SLEEP_MS
+    if (retries > 0) this.sleepMs = RETRY_SLEEP_MS
     counts[WAITING_NOW] = waiting
     counts[PENDING_NOW] = pending.count
     this.publish()
@@ -177,7 +177,7 @@ export class WorkerLoop {
   get isDrained(): boolean {
     return (
       this.options.pending.count === 0 &&
-      this.socketStates.every((socketState) => socketState.putOff.count === 0)
+      this.socketStates.every((socketState) => socketState.postponed.count === 0)
     )
   }
 
@@ -185,10 +185,10 @@ export class WorkerLoop {
   private processOutcomes(): boolean {
     const { outcomes, packets, pending } = this.options
     let busy = false
-    const retry = pending.retryCount
+    const retries = pending.retryCount
     pending.retryCount = 0
     // `retrySlots` is refilled from the front during this loop, but never ahead of the read position.
-    for (let j = 0; j < retry; j++) busy = this.processOutcome(pending.retrySlots[j]!, APPLIED) || busy
+    for (let j = 0; j < retries; j++) busy = this.processOutcome(pending.retrySlots[j]!, APPLIED) || busy
     this.writerBlocked = pending.retryCount > 0
     while (outcomes.next()) {
       busy = true
@@ -306,23 +306,23 @@ export class WorkerLoop {
     const { packets } = this.options
     const { outbox } = socketState.socket
     // Discard the client's postponed announces, which would otherwise be applied after this newer one.
-    if (socketState.putOff.count > 0 && isEventAnnounce(inbox, i))
-      socketState.putOff.discardFromSender(inbox, i)
+    if (socketState.postponed.count > 0 && isEventAnnounce(inbox, i))
+      socketState.postponed.discardFromSender(inbox, i)
     const length = packets.handle(inbox, i, outbox, socketState.number)
     if (length === 0) {
-      if (packets.postponed) this.putOff(socketState, inbox, i, arrivedMs)
+      if (packets.postponed) this.postpone(socketState, inbox, i, arrivedMs)
       return
     }
     socketState.origin[outbox.count] = i
     outbox.reply(inbox, i, length)
   }
 
-  private putOff(socketState: SocketState, inbox: Inbox, i: number, arrivedMs: number): void {
+  private postpone(socketState: SocketState, inbox: Inbox, i: number, arrivedMs: number): void {
     const { packets } = this.options
     packets.postponed = false
     if (packets.isRetry) this.writerBlocked = true
     const inTime = !socketState.isMulticast && this.nowMs - arrivedMs < MAX_POSTPONE_MS
-    if (inTime && socketState.putOff.push(inbox, i, arrivedMs)) return
+    if (inTime && socketState.postponed.push(inbox, i, arrivedMs)) return
     const { isRetry } = packets
     packets.isRetry = packets.isLastRetry = true
     this.handleDatagram(socketState, inbox, i)
@@ -333,20 +333,20 @@ export class WorkerLoop {
   /** Retries each postponed announce once. */
   private retryPostponed(socketState: SocketState, serving: boolean): void {
     const { packets } = this.options
-    const { putOff, socket } = socketState
+    const { postponed, socket } = socketState
     const { outbox } = socket
     packets.isRetry = true
-    for (let n = putOff.count; n > 0; n--) {
-      const slot = putOff.slot(0)
-      const arrivedMs = putOff.oldestMs
-      putOff.shift(1)
+    for (let n = postponed.count; n > 0; n--) {
+      const slot = postponed.slot(0)
+      const arrivedMs = postponed.oldestMs
+      postponed.shift(1)
       if (!serving) {
-        this.enqueue(socketState, putOff.inbox, slot)
+        this.enqueue(socketState, postponed.inbox, slot)
         continue
       }
       if (outbox.count === outbox.slots) this.send(socketState, socket.inbox)
       const responsesBefore = outbox.count
-      this.handleDatagram(socketState, putOff.inbox, slot, arrivedMs)
+      this.handleDatagram(socketState, postponed.inbox, slot, arrivedMs)
       // If the lease expires before sending, drop this response like a deferred one.
       if (outbox.count > responsesBefore) socketState.origin[responsesBefore] = -1
     }

@@ -9,15 +9,15 @@ import { MAX_WEB_MESSAGE_BYTES } from '@skep/wire/tracker/web-tracker.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
-import type { RelayEvent, OutgoingRelay } from '../../threads/relay.ts'
+import type { OutgoingRelay, RelayEvent } from '../../threads/relay.ts'
 import { Control, monotonicMs } from '../../threads/state.ts'
 import { Sweeper } from '../../threads/sweeper.ts'
-import { isAgentRelayMessage } from './relay/forwarding.ts'
-import { AgentAdmission, type RelayedAgents } from './relay/admission.ts'
-import { AgentSockets } from './relay/sockets.ts'
 import { webCounts } from './connection/counters.ts'
 import { PeerRegistry } from './connection/peer-registry.ts'
 import { type Handshake, type Share, WebSockets } from './connection/server.ts'
+import { AgentAdmission, type RelayedAgents } from './relay/admission.ts'
+import { isAgentRelayMessage } from './relay/forwarding.ts'
+import { AgentSockets } from './relay/sockets.ts'
 import { WebTracker } from './tracker.ts'
 
 /** Intervals for checking waiting requests and for refreshing connected peers, in milliseconds. */
@@ -86,7 +86,11 @@ class FrontEnd implements WebFrontEnd {
     this.relays = relays
     this.requestTimeoutMs = options.requestTimeoutMs
     this.tracker = new WebTracker({
-      ...{ ...options, self, counts, registry, control: this.control },
+      ...options,
+      self,
+      counts,
+      registry,
+      control: this.control,
       store: new Store(options.store),
       // A client could announce the info_hash that marks agent relay messages, so never forward that one.
       relay: (to, body) => {
@@ -107,7 +111,8 @@ class FrontEnd implements WebFrontEnd {
     })
     this.authenticator = new AgentAdmission(new Store(options.store), options.relayAgents)
     this.agents = new AgentSockets({
-      ...{ counts, now: monotonicMs },
+      counts,
+      now: monotonicMs,
       rejectionReason: (request) => this.authenticator.rejectionReason(request),
       captureValidityCheck: () => this.authenticator.captureValidityCheck(),
       relay: (to, body) => relays.postMessage({ to, body } satisfies OutgoingRelay),

@@ -53,7 +53,14 @@ class Fixture {
     const { store, control, producer } = this.replica
     const { counts, registry } = this
     this.tracker = new WebTracker({
-      ...{ store, control, producer, counts, registry, requestTimeoutMs: 3000, maxWaiting, seed: 5 },
+      store,
+      control,
+      producer,
+      counts,
+      registry,
+      requestTimeoutMs: 3000,
+      maxWaiting,
+      seed: 5,
       self: { id: MEMBER, incarnation: 1 },
       relay: (to, body) => this.relays.push({ to, body }),
       changesPerSecond: 1000,

@@ -5,12 +5,12 @@
 
 import { randomInt } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
-import { isAnnounceUrl, isClusterId, isName } from '@skep/wire/tracker/discovery.ts'
 import { decodeDns, encodeDns, type Question } from '@skep/wire/net/dns.ts'
+import { isAnnounceUrl, isClusterId, isName } from '@skep/wire/tracker/discovery.ts'
 import { type DiscoveredCluster, openQuerySocket } from '../common/discovery-client.ts'
 import { groupsOn, type Link } from '../common/links.ts'
-import { ServiceResolver, type NamedService } from './resolver.ts'
 import { GROUPS, SKEP, TRACKER } from './records.ts'
+import { type NamedService, ServiceResolver } from './resolver.ts'
 
 /** Retransmission interval for queries. */
 const RETRANSMIT_MS = 1000
@@ -20,7 +20,9 @@ const QUIET_MS = 300
 const MAX_ROUNDS = 20
 const TYPES = [`${SKEP}.local`, `${TRACKER}.local`]
 
-/** Returns the trackers found within `timeoutMs` or until `enough` aborts. Rejects if no link can send. */
+/**
+ * Returns the trackers found within `timeoutMs` or until `stopSignal` aborts. Rejects if no link can send.
+ */
 export async function browseLinks(
   links: readonly Link[],
   timeoutMs: number,
@@ -70,7 +72,10 @@ export async function browseLinks(
 }
 
 /** Groups Skep replicas by cluster. Other trackers are returned individually, with an empty cluster ID. */
-export function groupByCluster(services: readonly NamedService[], from: readonly string[]): DiscoveredCluster[] {
+export function groupByCluster(
+  services: readonly NamedService[],
+  from: readonly string[],
+): DiscoveredCluster[] {
   const clusters = new Map<string, { members: Set<string>; urls: Set<string> }>()
   const others: DiscoveredCluster[] = []
   for (const { txt, instance, type, addresses, port } of services) {
@@ -100,7 +105,11 @@ export function groupByCluster(services: readonly NamedService[], from: readonly
   }
   const order = (url: string): number => Number(url.startsWith('http')) * 2 + Number(url.includes('['))
   const ours = Array.from(clusters, ([cluster, { members, urls }]) => ({
-    ...{ cluster, leader: '', leaderId: 0, members: [...members].sort(), from },
+    cluster,
+    leader: '',
+    leaderId: 0,
+    members: [...members].sort(),
+    from,
     announceList: [...urls].sort((a, b) => order(a) - order(b)).map((url) => [url]),
   }))
   return [...ours, ...others]

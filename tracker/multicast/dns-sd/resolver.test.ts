@@ -4,12 +4,17 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { DnsMessage, DnsRecord } from '@skep/wire/net/dns.ts'
 import { groupByCluster } from './browsing.ts'
-import { ServiceResolver } from './resolver.ts'
 import { type Advertisement, recordsOf } from './records.ts'
+import { ServiceResolver } from './resolver.ts'
 
 const TYPES = ['_skep._tcp.local', '_bittorrent-tracker._udp.local']
 const response = (answers: readonly DnsRecord[]): DnsMessage => ({
-  ...{ id: 1, response: true, truncated: false, questions: [], authorities: [], additionals: [] },
+  id: 1,
+  response: true,
+  truncated: false,
+  questions: [],
+  authorities: [],
+  additionals: [],
   answers,
 })
 const CLUSTER = '0123456789abcdef0123456789abcdef'
@@ -53,11 +58,19 @@ test('replicas are grouped by cluster, other trackers are listed alone, and cont
   const from = ['10.0.0.9']
   assert.deepEqual(groupByCluster(resolver.services(), from), [
     {
-      ...{ cluster: CLUSTER, leader: '', leaderId: 0, members: ['r1', 'r2'], from },
+      cluster: CLUSTER,
+      leader: '',
+      leaderId: 0,
+      members: ['r1', 'r2'],
+      from,
       announceList: [['udp://10.0.0.1:6969/announce'], ['udp://10.0.0.2:6969/announce']],
     },
     {
-      ...{ cluster: '', leader: '', leaderId: 0, members: ['Other??2J'], from },
+      cluster: '',
+      leader: '',
+      leaderId: 0,
+      members: ['Other??2J'],
+      from,
       announceList: [['udp://10.0.0.3:6969/announce']],
     },
   ])

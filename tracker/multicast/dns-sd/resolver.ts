@@ -67,7 +67,9 @@ export class ServiceResolver {
       const strings = this.recordsOf('TXT', target).flatMap((record) => record.strings)
       const texts = strings.map((text) => text.split(/=(.*)/s) as [string, string?])
       return {
-        ...{ type, port: srv!.port, addresses },
+        type,
+        port: srv!.port,
+        addresses,
         instance: labelsOf(target)[0] ?? '',
         txt: new Map(texts.toReversed().map(([key, value]) => [key.toLowerCase(), value ?? ''])),
       }
@@ -78,7 +80,10 @@ export class ServiceResolver {
     return this.types.flatMap((type) => this.recordsOf('PTR', type))
   }
 
-  private recordsOf<T extends RecordData['type']>(type: T, name: string): (DnsRecord & { readonly type: T })[] {
+  private recordsOf<T extends RecordData['type']>(
+    type: T,
+    name: string,
+  ): (DnsRecord & { readonly type: T })[] {
     return this.records.filter(
       (record): record is DnsRecord & { readonly type: T } =>
         record.type === type && sameName(record.name, name),

@@ -165,19 +165,23 @@ export class LsdBridge {
       infoHash === ''
         ? { kind: 'connect', transactionId }
         : {
-            ...{ kind: 'announce', connectionId, transactionId, infoHash: Buffer.from(infoHash, 'hex') },
+            kind: 'announce',
+            connectionId,
+            transactionId,
+            infoHash: Buffer.from(infoHash, 'hex'),
             // BEP 14 does not report progress. Announce the peer as a leecher, which is returned to all
             // clients.
-            ...{
-              peerId: peerIdOf(peer),
-              downloaded: 0n,
-              left: 1n,
-              uploaded: 0n,
-              ip: 0,
-              key: KEY,
-              numWant: 0,
-            },
-            ...{ event: hasLeft ? EVENT_STOPPED : EVENT_NONE, port: peer.port, urlData: new Uint8Array(0) },
+
+            peerId: peerIdOf(peer),
+            downloaded: 0n,
+            left: 1n,
+            uploaded: 0n,
+            ip: 0,
+            key: KEY,
+            numWant: 0,
+            event: hasLeft ? EVENT_STOPPED : EVENT_NONE,
+            port: peer.port,
+            urlData: new Uint8Array(0),
           },
     )
     const client = mappedAddress(peer.address)!

@@ -16,8 +16,19 @@ import { type Datagram, LoopbackProxy } from './loopback-proxy.ts'
 const hash = new Uint8Array(20).fill(7)
 const announce = (transactionId: number, connectionId = 5n): Uint8Array =>
   encodeRequest({
-    ...{ kind: 'announce', connectionId, transactionId, infoHash: hash, peerId: hash, ip: 0, key: 9 },
-    ...{ downloaded: 0n, left: 1n, uploaded: 0n, event: EVENT_STARTED, numWant: 50, port: 6881 },
+    kind: 'announce',
+    connectionId,
+    transactionId,
+    infoHash: hash,
+    peerId: hash,
+    ip: 0,
+    key: 9,
+    downloaded: 0n,
+    left: 1n,
+    uploaded: 0n,
+    event: EVENT_STARTED,
+    numWant: 50,
+    port: 6881,
     urlData: new Uint8Array(0),
   })
 const connect = (transactionId: number): Uint8Array => encodeRequest({ kind: 'connect', transactionId })
@@ -49,7 +60,8 @@ function setUp() {
       return deliver(proxy.handleResponse(encodeUdpResponse(response, 4), now), now)
     })
   return {
-    ...{ proxy, cluster },
+    proxy,
+    cluster,
     request: (client: string, request: Uint8Array, now = 0) =>
       deliver(proxy.handleRequest(client, request, now), now),
     /** Advances time in steps of 250 ms. */

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { newCommand } from '@skep/cli/command.ts'
 import { addConfigFlags, configOf } from '../../config/table.ts'
-import { announce, tempDir, get, LOCAL, skep } from './process.case.ts'
 import { clusterBanner } from './banner.ts'
+import { announce, get, LOCAL, skep, tempDir } from './process.case.ts'
 
 test('skep start prints progress, marks URLs whose clients are rejected, and warns about rejections', async (t) => {
   const dataDir = join(tempDir(t), 'data')
@@ -67,15 +67,17 @@ test('the cluster banner shows the sidecar command for each replica', {
   const command = addConfigFlags(newCommand('skep start', '')).parse([], { from: 'user' })
   const { config } = configOf(command, {})
   const row = (i: number, proxiedUdpPort = 5557 + 10 * i) => ({
-    ...{
-      name: `r${i}`,
-      id: i + 1,
-      pid: 1,
-      dataDir: 'd',
-      hosts: ['127.0.0.1'],
-      allowPrivate: 'auto' as const,
-    },
-    ...{ udp: 6969, http: 8168, control: 8169 + 10 * i, replicaPort: 5560, proxiedUdpPort },
+    name: `r${i}`,
+    id: i + 1,
+    pid: 1,
+    dataDir: 'd',
+    hosts: ['127.0.0.1'],
+    allowPrivate: 'auto' as const,
+    udp: 6969,
+    http: 8168,
+    control: 8169 + 10 * i,
+    replicaPort: 5560,
+    proxiedUdpPort,
   })
   const banner = clusterBanner([row(0), row(1)], config, 'key')
   assert.match(banner, /sidecar per replica:\n.* multicast\n.* multicast --replica 127\.0\.0\.1:5567\n\n/)

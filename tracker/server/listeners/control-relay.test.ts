@@ -49,9 +49,14 @@ async function relayed(t: TestContext) {
   }: CallOptions) => {
     const all = { 'content-type': 'application/json', host: 'tracker.example:8168', ...fields }
     const request: CallRequest = {
-      ...{ httpVersion: '1.1', method: 'POST', path: `/skep.cluster.v1.Cluster/${call}`, secure },
+      httpVersion: '1.1',
+      method: 'POST',
+      path: `/skep.cluster.v1.Cluster/${call}`,
+      secure,
       fields: Object.entries({ ...all, authorization: `Bearer ${tokens.get(token) ?? token}` }),
-      ...{ body: Buffer.from('{}'), client: parseAddress(from), signal: new AbortController().signal },
+      body: Buffer.from('{}'),
+      client: parseAddress(from),
+      signal: new AbortController().signal,
     }
     const { status, body } = await relay.call(request)
     const text = Buffer.concat(await Array.fromAsync(body instanceof Uint8Array ? [body] : body)).toString()

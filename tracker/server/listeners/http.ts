@@ -54,7 +54,10 @@ export function createControlRelay(
   const permissionOf = (authorization: string, address: string): RpcPermission =>
     authenticator.permissionOf(authorization, address)
   const relay = new ControlRelay({
-    ...{ tokens, permissionOf, certificate: tls?.certificate ?? null, members },
+    tokens,
+    permissionOf,
+    certificate: tls?.certificate ?? null,
+    members,
     localEndpoint: endpointText({ host: localAddressOf(controlHost), port }),
   })
   return { relay, permissionOf, warnings: () => authenticator.warnings() }
@@ -66,11 +69,11 @@ export async function openHttp(
   controlAccess: ControlAccess,
   replica: ReplicaHandle,
 ): Promise<HttpPort> {
-  const {
-    relay,
-    permissionOf,
-    warnings,
-  } = createControlRelay(options, controlAccess, async () => (await replica.status()).members)
+  const { relay, permissionOf, warnings } = createControlRelay(
+    options,
+    controlAccess,
+    async () => (await replica.status()).members,
+  )
   const listing = startListing(replica.store, (error) =>
     log.error({ err: error }, 'the swarm listing thread failed; the next listing request restarts it'),
   )
@@ -88,7 +91,10 @@ export async function openHttp(
     webSockets: web.upgrade,
   })
   return {
-    ...{ port: http.port, hosts: http.hosts, failed: http.failed, counters: () => http.counters() },
+    port: http.port,
+    hosts: http.hosts,
+    failed: http.failed,
+    counters: () => http.counters(),
     webCounters: () => web.counters(),
     warnings,
     stop: async () => {

@@ -47,7 +47,9 @@ export async function openMember(
     log.info({ until, authorities: certificates.authorities }, 'replica TLS certificate reloaded')
   })
   const startupServer = openStartupServer({
-    ...{ hosts, port: config.httpPort, pendingReason: () => controlListener.pendingReason() },
+    hosts,
+    port: config.httpPort,
+    pendingReason: () => controlListener.pendingReason(),
     opened: (http) =>
       log.info({ http, control: controlListener.port }, `waiting: ${controlListener.pendingReason()}`),
   })

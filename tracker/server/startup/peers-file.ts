@@ -68,7 +68,11 @@ export async function openPeersFile(
   try {
     const value = parse(found.text)
     return new WatchedFile({
-      ...{ label: 'peers file', paths: [path], maxBytes: MAX_FILE_BYTES, parse, value },
+      label: 'peers file',
+      paths: [path],
+      maxBytes: MAX_FILE_BYTES,
+      parse,
+      value,
       stamps: [found.stamp],
     })
   } catch (error) {

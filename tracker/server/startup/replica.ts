@@ -14,10 +14,10 @@ import { Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING } from '../../threads/state.ts'
 import { startPeriodicBackups } from '../backups/periodic.ts'
 import {
-  bootstrapWarnings,
-  listenHostsOf,
-  httpLimitsOf,
   allocateSharedMemory,
+  bootstrapWarnings,
+  httpLimitsOf,
+  listenHostsOf,
   udpOptionsOf,
   udpWarnings,
 } from '../components.ts'
@@ -62,7 +62,10 @@ export type RunningReplica = {
  * Starts a replica. If a part fails to start, stops those already started and rejects. When restarting from
  * standby, the second argument holds the base services that are still running; they stay up on failure.
  */
-export async function run(options: RunOptions, existingBase: BaseServices | null = null): Promise<RunningReplica> {
+export async function run(
+  options: RunOptions,
+  existingBase: BaseServices | null = null,
+): Promise<RunningReplica> {
   const base = existingBase ?? (await openBaseServices(options))
   const { setup, version, log, signal } = options
   const { config, sources } = setup
@@ -82,7 +85,18 @@ export async function run(options: RunOptions, existingBase: BaseServices | null
 
     // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
     const producers = [...workers, main.producer, main.web]
-    const opening = { config, hosts, version, log, signal, controlListener, control: buffer, producers, relays, lists }
+    const opening = {
+      config,
+      hosts,
+      version,
+      log,
+      signal,
+      controlListener,
+      control: buffer,
+      producers,
+      relays,
+      lists,
+    }
     const { replica, httpPort } = await openMember(opening)
     stops.push((purge) => replica.stop({ purge }))
     const store = new Store(replica.store)
@@ -103,10 +117,18 @@ export async function run(options: RunOptions, existingBase: BaseServices | null
     const backups = startPeriodicBackups(config, replica, () => control.state === SERVING, log)
     stops.push(backups.stop)
     const report = startReport({
-      ...{ config, version, store, control, replica, backups },
-      ...{ udp: udp.counters, floodWarnings: udp.floodWarnings },
+      config,
+      version,
+      store,
+      control,
+      replica,
+      backups,
+      udp: udp.counters,
+      floodWarnings: udp.floodWarnings,
       controlApi: () => controlListener.counts(),
-      ...{ log, warnings, certificates: () => controlListener.certificates() },
+      log,
+      warnings,
+      certificates: () => controlListener.certificates(),
       isDraining: () => controlListener.draining,
       listErrors: lists.errors,
     })
@@ -114,7 +136,11 @@ export async function run(options: RunOptions, existingBase: BaseServices | null
 
     // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
     const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
-    const http = await openHttp({ ...config, ...shared, ...report.handlers, ...limits, named }, controlListener, replica)
+    const http = await openHttp(
+      { ...config, ...shared, ...report.handlers, ...limits, named },
+      controlListener,
+      replica,
+    )
     report.attachHttp(http, udp.ports.udp)
     stops.push(() => http.stop())
 
@@ -123,7 +149,14 @@ export async function run(options: RunOptions, existingBase: BaseServices | null
     const top = () => topOf([...udp.talkers, talkers], named, monotonicMs())
     const { snapshot, backup } = replica
     const reporting = { status: report.status, ...report.handlers, live: report.live, top }
-    controlListener.attachMember({ ...reporting, changes, members: replica, replica, snapshot, streamBackup: backup })
+    controlListener.attachMember({
+      ...reporting,
+      changes,
+      members: replica,
+      replica,
+      snapshot,
+      streamBackup: backup,
+    })
 
     return {
       ports: { ...udp.ports, http: http.port, control: controlListener.port, health: health.port },
@@ -131,13 +164,19 @@ export async function run(options: RunOptions, existingBase: BaseServices | null
       networkKey,
       warnings,
       serving: replica.serving,
-      ...{ settings: () => store.settings, memberNumber: () => ownMemberNumber(replica) },
+      settings: () => store.settings,
+      memberNumber: () => ownMemberNumber(replica),
       lifecycleRequested: controlListener.lifecycleRequested,
       removed: replica.removed,
       failed: Promise.race([replica.failed, udp.failed, http.failed, health.failed]),
       stop: ({ purge }) => stop(purge).then(base.close),
       enterStandby: async () => {
-        const lastRun = { ...(await replica.status()), udp: udp.ports.udp, http: http.port, hosts: http.hosts }
+        const lastRun = {
+          ...(await replica.status()),
+          udp: udp.ports.udp,
+          http: http.port,
+          hosts: http.hosts,
+        }
         await stop(false)
         return await enterStandby(base, options, lastRun, () => run(options, base))
       },

@@ -84,13 +84,13 @@ async function openStandbyHttp(
   const { config } = setup
   const control = controlBuffer()
   new Control(control).setState(STOPPING)
-  const { relay, permissionOf } = createControlRelay(
-    { ...config, tls },
-    controlListener,
-    async () => members,
-  )
+  const { relay, permissionOf } = createControlRelay({ ...config, tls }, controlListener, async () => members)
   const http = await startHttp({
-    ...{ ...config, ...httpLimitsOf(config), hosts, port, udpPort: 0 },
+    ...config,
+    ...httpLimitsOf(config),
+    hosts,
+    port,
+    udpPort: 0,
     version,
     tls,
     control,

@@ -136,7 +136,9 @@ const events = (counts: Record<string, number>): Record<string, number> =>
   )
 
 const byProtocol = ({ udp, http, web }: MetricValues, counterName: string): Record<string, number> => ({
-  ...{ udp: udp[counterName] ?? 0, http: http[counterName] ?? 0, websocket: web[counterName] ?? 0 },
+  udp: udp[counterName] ?? 0,
+  http: http[counterName] ?? 0,
+  websocket: web[counterName] ?? 0,
 })
 
 const gauge = (name: string, help: string, read: Metric['read'], label?: string): Metric =>

@@ -13,15 +13,15 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { settingsMessage } from '../../admin/control/settings.ts'
-import type { PeriodicBackups } from '../backups/periodic.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
 import { PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
 import { type Control, monotonicMs, SERVING, STARTING, STOPPING } from '../../threads/state.ts'
-import type { PeerTotals } from './table-scan.ts'
+import type { PeriodicBackups } from '../backups/periodic.ts'
 import type { CertificateState, MetricSources, ReplicaStats, TableStats } from './metrics.ts'
 import { rejectedConnectionWarnings } from './rejected-connections.ts'
+import type { PeerTotals } from './table-scan.ts'
 
 export type StatsSources = {
   readonly name: string
@@ -191,7 +191,8 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       freeBytes: disk === null ? 0n : BigInt(disk.bavail) * BigInt(disk.bsize),
     },
     load: {
-      ...{ responses: BigInt(responseCountOf(sources)), responsesPerSecond: sources.rate() },
+      responses: BigInt(responseCountOf(sources)),
+      responsesPerSecond: sources.rate(),
       intervalSeconds: control.intervalSeconds,
       announces: BigInt(announcesOf(sources)),
       announcesPrivate: BigInt(privateAnnouncesOf(sources)),
@@ -295,15 +296,15 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   warnings.push(...rejectedConnectionWarnings(status))
   if (status.numberConflict !== '') warnings.push(status.numberConflict)
   for (const { name, address } of status.moved)
-    warnings.push(
-      `${name} has moved to ${address}; the leader will update its address automatically`,
-    )
+    warnings.push(`${name} has moved to ${address}; the leader will update its address automatically`)
   for (const member of status.members) {
     const { name, connectionState, connectionDetail } = member
-    if (connectionState === 'refused') warnings.push(`${name} rejects connections from this replica: ${connectionDetail}`)
+    if (connectionState === 'refused')
+      warnings.push(`${name} rejects connections from this replica: ${connectionDetail}`)
     if (member.diskFailing && !member.self) warnings.push(`disk writes are failing on ${name}`)
   }
-  if (status.rejectingChanges) warnings.push('disk writes are failing on a majority of the voters: changes are rejected')
+  if (status.rejectingChanges)
+    warnings.push('disk writes are failing on a majority of the voters: changes are rejected')
   if (status.consistency === 'relaxed')
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
   if (status.uncleanShutdown)

@@ -14,7 +14,9 @@ type Membership = { readonly members: readonly Member[]; readonly memberId: bigi
 
 /** Returns the client ports from a replica's status. */
 export const portsOf = (status: Pick<StatusResponse, 'udpPort' | 'httpPort' | 'httpsOnly'>): Ports => ({
-  ...{ udp: status.udpPort, http: status.httpPort, secure: status.httpsOnly },
+  udp: status.udpPort,
+  http: status.httpPort,
+  secure: status.httpsOnly,
 })
 
 /**

@@ -20,7 +20,15 @@ import { ALLOW, changeAccess } from '../../../swarm/table/access.ts'
 import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
 import { publicationRecord } from '../../../swarm/table/publications.ts'
 import { encodePasskey } from '../../auth/passkey.ts'
-import { describeResponses, connect, GROUP, describeSppResponses, idOf, v2, worker } from '../proxied-worker.case.ts'
+import {
+  connect,
+  describeResponses,
+  describeSppResponses,
+  GROUP,
+  idOf,
+  v2,
+  worker,
+} from '../proxied-worker.case.ts'
 
 const LAN_PEER = '192.168.1.5'
 const LSD = { to: LSD_GROUP_4, port: 6771, arrivedMs: 9999 }
@@ -42,16 +50,21 @@ function setUp(lsd = true) {
   ) => {
     const connectionId = idOf(w.exchange(v2(connect(1), { client })))
     const request = encodeRequest({
-      ...{
-        kind: 'announce',
-        connectionId,
-        transactionId: 9,
-        infoHash: hash20(n),
-        downloaded: 0n,
-        uploaded: 0n,
-      },
-      ...{ ip: 0, numWant: 50, peerId: hash20(77), port: 6881, urlData: new Uint8Array(0) },
-      ...{ key: 1, event: EVENT_NONE, left: 1n, ...more },
+      kind: 'announce',
+      connectionId,
+      transactionId: 9,
+      infoHash: hash20(n),
+      downloaded: 0n,
+      uploaded: 0n,
+      ip: 0,
+      numWant: 50,
+      peerId: hash20(77),
+      port: 6881,
+      urlData: new Uint8Array(0),
+      key: 1,
+      event: EVENT_NONE,
+      left: 1n,
+      ...more,
     })
     const now = w.exchange(v2(request, { client, ...from }))
     return [...now, ...w.commit()]
@@ -107,7 +120,10 @@ test('accepts discovered peers for an allow-listed torrent unless it is publishe
   const hashes = new Int32Array(Uint8Array.from([...hash20(3), ...hash20(4)]).buffer)
   changeAccess(w.replica.store, ALLOW, 'replace', 0, hashes)
   w.publish(4, true)
-  assert.deepEqual([w.announceDiscovered(LAN_PEER, 3), w.announceDiscovered(LAN_PEER, 4), w.announceDiscovered(LAN_PEER, 5)], [1, 0, 0])
+  assert.deepEqual(
+    [w.announceDiscovered(LAN_PEER, 3), w.announceDiscovered(LAN_PEER, 4), w.announceDiscovered(LAN_PEER, 5)],
+    [1, 0, 0],
+  )
   assert.equal(w.seen(3), `0 seeders, 1 leechers: ${LAN_PEER}`)
 })
 
@@ -115,7 +131,10 @@ test("a peer's own announce takes precedence over earlier and later discovery", 
   const w = setUp()
   w.publish(1, false)
   w.announce(LAN_PEER, 1, { event: EVENT_STARTED, left: 0n })
-  assert.deepEqual([w.announceDiscovered(LAN_PEER, 1), w.announceDiscovered(LAN_PEER, 1, EVENT_STOPPED)], [0, 0])
+  assert.deepEqual(
+    [w.announceDiscovered(LAN_PEER, 1), w.announceDiscovered(LAN_PEER, 1, EVENT_STOPPED)],
+    [0, 0],
+  )
   assert.equal(w.seen(1), `1 seeders, 0 leechers: ${LAN_PEER}`)
   const other = '192.168.1.6'
   assert.equal(w.announceDiscovered(other, 1), 1)

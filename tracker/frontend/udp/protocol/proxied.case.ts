@@ -84,9 +84,20 @@ async function proxy(host: string, port: number) {
       client,
       withSpp,
       encodeRequest({
-        ...{ kind: 'announce', connectionId: connected.connectionId, transactionId: n },
-        ...{ infoHash: hash20(1), peerId: hash20(n), downloaded: 0n, left: 1n, uploaded: 0n, ip: 0 },
-        ...{ event: EVENT_STARTED, key: n, numWant: 50, port: n, urlData: new Uint8Array(0) },
+        kind: 'announce',
+        connectionId: connected.connectionId,
+        transactionId: n,
+        infoHash: hash20(1),
+        peerId: hash20(n),
+        downloaded: 0n,
+        left: 1n,
+        uploaded: 0n,
+        ip: 0,
+        event: EVENT_STARTED,
+        key: n,
+        numWant: 50,
+        port: n,
+        urlData: new Uint8Array(0),
       }),
     )
   }
@@ -108,7 +119,11 @@ export function proxiedCases(name: string, useDgram: boolean): void {
           assert.equal(second.kind === 'announce' && second.peers[0]!.address, client)
         }
       // The largest possible scrape must still fit after the header.
-      const connected = await p.exchange('5.6.7.8', true, encodeRequest({ kind: 'connect', transactionId: 1 }))
+      const connected = await p.exchange(
+        '5.6.7.8',
+        true,
+        encodeRequest({ kind: 'connect', transactionId: 1 }),
+      )
       assert.ok(connected.kind === 'connect')
       const infoHashes = Array.from({ length: 74 }, (_, i) => hash20(i + 1))
       const { connectionId } = connected

@@ -31,7 +31,9 @@ async function openProxied<S extends UdpSocket>(
   try {
     return await open({
       ...limits,
-      ...{ host: listener.host, port: listener.port, reusePort: false },
+      host: listener.host,
+      port: listener.port,
+      reusePort: false,
       receiveBytes: RECEIVE_BYTES + MAX_HEADER_BYTES,
       maxResponseBytes: limits.maxResponseBytes + SPP_BYTES,
     })

@@ -20,8 +20,8 @@ import {
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import { newSecret, noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { WebSocket } from 'ws'
-import { AgentSockets } from './sockets.ts'
 import { webCounts } from '../connection/counters.ts'
+import { AgentSockets } from './sockets.ts'
 
 class Replica {
   readonly counts = webCounts()
@@ -33,7 +33,9 @@ class Replica {
 
   constructor(id: number, all: Map<number, Replica>) {
     this.sockets = new AgentSockets({
-      ...{ counts: this.counts, now: () => this.nowMs, rejectionReason: () => this.rejectionReason },
+      counts: this.counts,
+      now: () => this.nowMs,
+      rejectionReason: () => this.rejectionReason,
       captureValidityCheck: () => () => this.isCredentialValid,
       relay: (to, body) => setImmediate(() => all.get(to)?.sockets.calls.handleRelayed(id, body)),
     })
@@ -178,7 +180,10 @@ test('rejects an agent that cannot prove its key or is not authorized', async (t
 test('closes web UI connections that are cross-origin, malformed or idle', async (t) => {
   const [item] = await cluster(t)
   const identifier = Uint8Array.of(TARGET.key, ...publicKeyOf(newSecret()))
-  assert.equal((await ended(await item.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0], CLOSE.unauthorized)
+  assert.equal(
+    (await ended(await item.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0],
+    CLOSE.unauthorized,
+  )
   assert.equal((await ended(await item.acceptWebUi(Uint8Array.of(9))))[0], CLOSE.malformed)
   const silent = item.dial(WEB_UI_PROTOCOL)
   await once(silent, 'open')
