@@ -74,7 +74,7 @@ async function createWithLibtorrent(
     encoding: 'utf8',
     env: { ...process.env, PYTHONPATH: process.env[LIBTORRENT] },
   })
-  if (done.status !== 0) throw new Error(`libtorrent made no torrent: ${done.stderr}`)
+  if (done.status !== 0) throw new Error(`libtorrent could not create the torrent: ${done.stderr}`)
   const { infoHash, magnet } = JSON.parse(done.stdout) as CreatedTorrent
   return { ...content, infoHash: Uint8Array.fromHex(infoHash), torrent, folder, magnet }
 }

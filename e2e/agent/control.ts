@@ -34,7 +34,7 @@ const controlled: Scenario = {
     if (!existsSync(published.torrent)) throw new Error(`no torrent at ${published.torrent}`)
     await scene.seeded(Uint8Array.fromHex(published.infoHash))
     await runAgentCommand(here, 'add', published.magnet)
-    const row = await until('it is downloaded', DOWNLOAD_MS, async () =>
+    const row = await until('the download completes', DOWNLOAD_MS, async () =>
       (await runAgentCommand<TorrentRow[]>(here, 'list')).find(
         (one) => one.infoHash === published.infoHash && one.state === 'seeding',
       ),
@@ -51,7 +51,7 @@ const controlled: Scenario = {
       throw new Error(
         `after remove --data: ${JSON.stringify(left)}, the file ${existsSync(path) ? 'is there' : 'is gone'}`,
       )
-    return 'published there, added here by its magnet link, removed with its data'
+    return 'published by one agent, downloaded by the other from its magnet link, and removed with its data'
   },
 }
 

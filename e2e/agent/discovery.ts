@@ -71,7 +71,7 @@ const privateTorrent: Scenario = {
     const [public_, private_] = hashes.map((hash) => captured[hash]!) as [CaptureCounts, CaptureCounts]
     const summary = `public ${JSON.stringify(public_)}, private ${JSON.stringify(private_)}`
     if (Object.values(public_).includes(0))
-      throw new Error(`not even the public torrent was heard of: ${summary}`)
+      throw new Error(`the capture does not even contain the public torrent: ${summary}`)
     if (private_.connections === 0 || private_.dht + private_.lsd + private_.pex > 0) throw new Error(summary)
     return summary
   },
@@ -113,7 +113,7 @@ const lsdOnly: Scenario = {
     const folder = join(scene.folder, 'arrives')
     const options = { folder, sources: [shared.torrent], settings: { enable_lsd: true } }
     await scene.arrived(folder, shared, scene.libtorrent(2, options))
-    return `${ours} s, and libtorrent ${((performance.now() - startMs) / 1000).toFixed(1)} s after it began`
+    return `${ours} s; libtorrent completed ${((performance.now() - startMs) / 1000).toFixed(1)} s after its start`
   },
 }
 

@@ -32,7 +32,7 @@ const killed: Scenario = {
     const limited = ['--dht', 'off', '--lsd', 'off', '--max-down', String(2 * RATE)]
     const first = await scene.agent('leecher', 1, { more: limited })
     await first.remote.add(shared.torrent)
-    const half = await until('half of it is here', PROGRESS_TIMEOUT_MS, async () => {
+    const half = await until('half of the torrent is downloaded', PROGRESS_TIMEOUT_MS, async () => {
       const { progress } = await rowOf(first)
       return progress > 0.4 ? progress : undefined
     })
@@ -41,7 +41,7 @@ const killed: Scenario = {
     const again = await scene.agent('leecher', 1)
     await scene.downloaded(again, shared)
     // The seeder's statistics lag slightly, so poll them.
-    const duplicateBytes = await until('the seeder has counted it all', PROGRESS_TIMEOUT_MS, async () => {
+    const duplicateBytes = await until('the seeder has counted all uploaded bytes', PROGRESS_TIMEOUT_MS, async () => {
       const { uploadedBytes, peers } = await rowOf(seeder)
       return uploadedBytes >= BYTES && peers === 0 ? uploadedBytes - BYTES : undefined
     })
@@ -73,7 +73,7 @@ const leaderKilled: Scenario = {
       const arrived = async (): Promise<number> => (await rowOf(leecher)).downloadedBytes
       const reach = (part: number): Promise<true> =>
         until(
-          `${100 * part} % is here`,
+          `${100 * part} % is downloaded`,
           PROGRESS_TIMEOUT_MS,
           async () => (await arrived()) > part * shared.bytes,
         )
@@ -88,14 +88,14 @@ const leaderKilled: Scenario = {
       const after = await timed(0.8)
       await scene.downloaded(leecher, shared)
       await until(
-        'a replica that lives has heard of the completed download',
+        'a surviving replica counts the completed download',
         PROGRESS_TIMEOUT_MS,
         async () => {
           const counts = await scrape(others[0]!.seat.address, UDP_PORT, shared.infoHash)
           return counts?.seeders === 2
         },
       )
-      const summary = `${(before / 1e3).toFixed(2)} MB/s before, ${(after / 1e3).toFixed(2)} after; the others count two seeders`
+      const summary = `${(before / 1e3).toFixed(2)} MB/s before the kill, ${(after / 1e3).toFixed(2)} after; the surviving replicas count two seeders`
       if (after < before * (1 - MAX_RATE_DROP)) throw new Error(summary)
       return summary
     } finally {

@@ -140,12 +140,12 @@ export class Scene {
   async downloaded(agent: Agent, { infoHash, name, ...content }: Content): Promise<void> {
     const hash = Buffer.from(infoHash).toString('hex')
     await until(
-      `${agent.name} has it all`,
+      `${agent.name} completes the download`,
       DOWNLOAD_MS,
       async () => (await rowOf(agent, hash)).state === 'seeding',
     )
     if ((await hasContent(join(agent.downloads, name), { infoHash, name, ...content })) !== true)
-      throw new Error(`${agent.name} says that it has all, but the file differs`)
+      throw new Error(`${agent.name} reports a complete download, but the file differs`)
   }
 
   /**
@@ -157,7 +157,7 @@ export class Scene {
     return until(`${content.name} is downloaded`, DOWNLOAD_MS, async () => {
       const end = program.ended()
       const there = await hasContent(path, content)
-      if (there === undefined && end !== undefined) throw new Error(`the client ended: ${end}`)
+      if (there === undefined && end !== undefined) throw new Error(`the client exited: ${end}`)
       return there
     })
   }

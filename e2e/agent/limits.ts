@@ -79,8 +79,8 @@ const limits: Scenario = {
     const still = await arrived(leecher)
     await sleep(1000)
     const more = (await arrived(leecher)) - still
-    results.push(`${more} bytes in the second after a pause`)
-    if (more > 0 || wrong.length > 0) throw new Error(`not as they should be: ${results.join(', ')}`)
+    results.push(`${more} bytes were transferred in the second after a pause`)
+    if (more > 0 || wrong.length > 0) throw new Error(`measured rates do not match the limits: ${results.join(', ')}`)
     return results.join(', ')
   },
 }

@@ -80,7 +80,7 @@ export async function runClusterRounds(options: ClusterOptions): Promise<Outcome
       }
     }
   } catch (error) {
-    outcomes.push({ name: 'cluster, begin', failure: (error as Error).message })
+    outcomes.push({ name: 'cluster, setup', failure: (error as Error).message })
   } finally {
     await run.crew.end()
     await replicas.end()
@@ -176,7 +176,7 @@ class ClusterRun {
     for (const each of replicas.all) replicas.fill(each, true)
     const { address } = this.first!.seat
     await until(
-      'a new peer is refused',
+      'a new peer is rejected',
       FULL_MS * 10,
       async () => (await probeAnnounce(address)) !== 'stored',
     )
@@ -225,7 +225,7 @@ class ClusterRun {
       return await Promise.all(
         this.swarms.map(async (swarm, i) => {
           const client = clients[(i + shift) % clients.length]!
-          if (!able(client)) return `${client.name} left out`
+          if (!able(client)) return `${client.name} skipped`
           const to = join(folder, `${what}-${client.name}`)
           mkdirSync(to)
           const host = hosts[REPLICAS + shift * clients.length + i]!

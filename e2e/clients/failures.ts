@@ -130,7 +130,7 @@ const FAULTS: Record<string, Fault> = {
       await replicas.kill(at())
       replicas.more = []
       replicas.restart(at())
-      await until('it serves again', READY_MS, () => serving(replicas))
+      await until('the tracker serves again', READY_MS, () => serving(replicas))
       await waitForOutcome(at(), 'stored')
     },
   },
@@ -155,7 +155,7 @@ export class FaultyTracker {
   /** Injects the failure and returns the tracker's address once the failure is observable. */
   async begin(): Promise<string> {
     const { replicas } = this
-    await until('it serves', READY_MS, () => serving(replicas))
+    await until('the tracker serves', READY_MS, () => serving(replicas))
     await this.trouble.begin(this.tools)
     return this.tools.at().seat.address
   }
@@ -173,7 +173,7 @@ export class FaultyTracker {
 async function waitForOutcome({ seat }: Replica, expected: ProbeResult, hash?: string): Promise<void> {
   const bytes = hash?.replace(/../g, '%$&')
   let last: ProbeResult | undefined
-  await until(`the tracker at ${seat.address} answers "${expected}"`, READY_MS, async () => {
+  await until(`the tracker at ${seat.address} responds with "${expected}"`, READY_MS, async () => {
     last = await probeAnnounce(seat.address, bytes)
     return last === expected
   }).catch((error: Error) => {

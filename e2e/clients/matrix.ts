@@ -93,11 +93,11 @@ export async function runMatrix(options: MatrixOptions): Promise<Outcome[]> {
     for (const line of table(clients, rows.flat())) say(line)
     return run.failures.map((failure, i) => {
       const wrong = rows[i]!.filter(({ fault }) => fault !== undefined)
-      const said = wrong.map(({ cell, fault }) => `  ${cell.client.name} by ${cell.transport}: ${fault}`)
+      const said = wrong.map(({ cell, fault }) => `  ${cell.client.name} over ${cell.transport}: ${fault}`)
       return { name: nameOf(failure), failure: wrong.length === 0 ? undefined : said.join('\n') }
     })
   } catch (error) {
-    return [{ name: 'failure, begin', failure: (error as Error).stack }]
+    return [{ name: 'failure, setup', failure: (error as Error).stack }]
   } finally {
     await run.end()
   }
@@ -217,14 +217,14 @@ class MatrixRun {
     const until = performance.now() + STATUS_TIMEOUT_MS
     while (performance.now() < until) {
       if (program.ended() !== undefined)
-        throw new Error(`it ended: ${program.ended()}\n${logTail(program.log)}`)
+        throw new Error(`the client exited: ${program.ended()}\n${logTail(program.log)}`)
       const nowMs = performance.now()
       const said = await client.told(many, hash).catch((error: Error) => void (last = error.message))
       if (said !== undefined) return { ...said, lateSeconds: (performance.now() - lastRequestMs) / 1000 }
       lastRequestMs = nowMs
       await sleep(POLL_MS)
     }
-    throw new Error(`it says nothing of a first try (${last})`)
+    throw new Error(`the client reports no first announce attempt (${last})`)
   }
 
   private async checkCell(
@@ -249,10 +249,10 @@ class MatrixRun {
       const tookSeconds = (performance.now() - this.startMs) / 1000
       const at = `${tookSeconds.toFixed(0)} s`
       if (told === undefined && first !== 'interval' && tookSeconds < first * 0.9)
-        throw new Error(`it came at ${at}, and not ${first} s after it had failed`)
+        throw new Error(`the client retried at ${at}; expected ${first} s after the failure`)
       const summary = heard
-        ? `heard again at ${at}`
-        : `${planned}${soon ? `came at ${at}` : 'came when asked'}`
+        ? `next announce at ${at}`
+        : `${planned}${soon ? `retried at ${at}` : 'retried on a forced announce'}`
       return { cell, said: summary, fault }
     } catch (error) {
       return { cell, said: 'FAILED', fault: (error as Error).message }
@@ -276,8 +276,8 @@ class MatrixRun {
     const { many } = this.running.get(client)!
     const address = this.addresses.get(failure)!
     let lastRequestMs = 0
-    const how = soon ? 'by itself' : 'when asked'
-    await until(`it comes back ${how} once the cause is over`, RETURN_MS, async () => {
+    const how = soon ? 'automatically' : 'on a forced announce'
+    await until(`the client recovers ${how} after the failure has ended`, RETURN_MS, async () => {
       if (!soon && performance.now() - lastRequestMs > REANNOUNCE_MS) {
         lastRequestMs = performance.now()
         await client.again!(many, hash)
@@ -309,12 +309,12 @@ const reportsPromptly = ({ client, look }: Cell): boolean =>
 function findMismatch(heard: ObservedStatus, look: Symptom, first: number | 'interval'): string | undefined {
   const { failed, nextSeconds, text, lateSeconds } = heard
   const detail = text === '' ? '' : ` ("${text}")`
-  if (failed === (look === 'unstored')) return failed ? `it failed${detail}` : 'it saw no failure'
+  if (failed === (look === 'unstored')) return failed ? `the announce failed${detail}` : 'the client saw no failure'
   if (nextSeconds === undefined) return undefined
   const slack = first === 'interval' ? 0 : Math.max(2, first * 0.1) + 1
   const [from, to] = first === 'interval' ? INTERVAL_SECONDS : [first - slack - lateSeconds, first + slack]
   if (nextSeconds >= from && nextSeconds <= to) return undefined
-  return `its next try is in ${nextSeconds.toFixed(1)} s${detail}, not ${first === 'interval' ? 'at the interval' : `in ${first} s`}`
+  return `the client retries in ${nextSeconds.toFixed(1)} s${detail}; expected ${first === 'interval' ? 'the announce interval' : `${first} s`}`
 }
 
 /** Formats the results as a text table with one column per client. */

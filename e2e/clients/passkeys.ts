@@ -62,7 +62,7 @@ export async function playPasskeys(options: PasskeyOptions): Promise<Outcome[]> 
       outcomes.push({ name, failure })
     }
   } catch (error) {
-    outcomes.push({ name: 'passkeys, begin', failure: (error as Error).message })
+    outcomes.push({ name: 'passkeys, setup', failure: (error as Error).message })
   } finally {
     await run.crew.end()
     await replicas.end()
@@ -123,7 +123,7 @@ class PasskeyRun {
     // Run sequentially, because the tracker's rejection counter is not per client.
     for (const swarm of swarms) await this.refused(swarm)
     const summary = await Promise.all(swarms.map((swarm) => this.served(swarm)))
-    return `refused without a passkey, served with one: ${summary.join(', ')}`
+    return `rejected without a passkey, served with one: ${summary.join(', ')}`
   }
 
   private torrent({ number, content }: Swarm, name: string, url: string): string {
@@ -138,7 +138,7 @@ class PasskeyRun {
     const torrent = this.torrent(swarm, 'without', `${this.urlOf(seeder)}/announce`)
     const program = this.crew.start(seeder, places[0], torrent, from, true)
     await this.until(
-      `${seeder.name} is refused without a passkey`,
+      `${seeder.name} is rejected without a passkey`,
       program,
       async () => (await this.refusals()) > before,
     )
@@ -166,7 +166,7 @@ class PasskeyRun {
     await this.until(`${leecher.name} downloads from ${seeder.name}`, second, () =>
       hasContent(join(to, content.name), content),
     )
-    return `${seeder.name} by ${byUdp ? 'UDP' : 'HTTP'}`
+    return `${seeder.name} over ${byUdp ? 'UDP' : 'HTTP'}`
   }
 
   /** Address of the first replica, to which all clients announce. */
@@ -202,7 +202,7 @@ class PasskeyRun {
     const path = `/t/${await this.passkeyOf(WATCHER)}/scrape?info_hash=${percentEncode(infoHash)}`
     const response = await fetch(`http://${this.address}:${HTTP_PORT}${path}`)
     const reply = strictScrapeReply(new Uint8Array(await response.arrayBuffer()))
-    if (reply.kind !== 'scrape') throw new Error(`the watcher's scrape: ${JSON.stringify(reply)}`)
+    if (reply.kind !== 'scrape') throw new Error(`unexpected scrape response: ${JSON.stringify(reply)}`)
     const counts = reply.files.get(Buffer.from(infoHash).toString('hex'))
     return counts === undefined ? 0 : counts.complete + counts.incomplete
   }
@@ -217,7 +217,7 @@ class PasskeyRun {
     }
     for (const replica of this.replicas.all)
       await until(
-        `${replica.name} takes the passkey`,
+        `${replica.name} accepts the passkey`,
         REVOKED_MS,
         async () => (await announce(replica)) === '',
       )
@@ -228,11 +228,11 @@ class PasskeyRun {
       this.replicas.all.map(async (replica) => {
         while ((await announce(replica)) === '')
           if (performance.now() - startMs > REVOKED_MS)
-            throw new Error(`${replica.name} takes a revoked passkey`)
+            throw new Error(`${replica.name} accepts a revoked passkey`)
         return `${replica.name} ${(performance.now() - startMs).toFixed(0)} ms`
       }),
     )
     await committed
-    return `refused by every replica: ${took.join(', ')}`
+    return `rejected by every replica after ${took.join(', ')}`
   }
 }

@@ -82,11 +82,11 @@ function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const second = replicas.all.length >= 5 && random.chance(0.3) ? pick.take(false) : undefined
   const group = second === undefined ? [first] : [first, second]
   const direction = random.pick(['both', 'both', 'out', 'in'] as const)
-  const how = { both: 'from the others', out: 'so that it is not heard', in: 'so that it hears nobody' }[
+  const how = { both: 'in both directions', out: 'outbound', in: 'inbound' }[
     direction
   ]
   return {
-    text: `cut ${group.map((each) => role(pick, each)).join(' and ')} off ${how}`,
+    text: `partition ${group.map((each) => role(pick, each)).join(' and ')} ${how}`,
     holdMs: random.between(2500, 9000),
     begin: async () => {
       for (const each of group) each.trouble = 'cut'
@@ -155,7 +155,7 @@ export async function memberReady(
   target: Replica,
   notId: string,
 ): Promise<void> {
-  await until(`${target.name} takes its place`, JOIN_TIMEOUT_MS, async () => {
+  await until(`${target.name} rejoins with a new ID`, JOIN_TIMEOUT_MS, async () => {
     const leader = await replicas.leader()
     const status = leader && (await replicas.status(leader))
     const entries = status?.raft?.members?.filter(({ name }) => name === target.name) ?? []
@@ -170,7 +170,7 @@ export async function memberReady(
 function killAll(context: FaultContext): Fault {
   const { random, replicas } = context
   return {
-    text: 'kill -9 of all at once',
+    text: 'kill -9 of all replicas at once',
     holdMs: random.between(100, 2000),
     begin: async () => {
       await Promise.all(replicas.all.map((each) => replicas.kill(each)))
@@ -191,7 +191,7 @@ function rolling(context: FaultContext): Fault {
       for (const each of order) {
         await replicas.stopCleanly(each)
         if (each.program.ended() !== 'exit code 0')
-          context.client.history.fail(`${each.name}, told to stop, ended: ${each.program.ended()}`)
+          context.client.history.fail(`${each.name} did not shut down cleanly: ${each.program.ended()}`)
         // Keep it down until the other replicas have acknowledged a random number of announces.
         await context.client.acknowledged(random.below(200), TIMEOUT_MS)
         replicas.restart(each)
@@ -208,7 +208,7 @@ function transfer(context: FaultContext, pick: TargetPicker): Fault | undefined 
   if (to === undefined || to === pick.leader || pick.leader === undefined) return undefined
   const { leader } = pick
   return {
-    text: `leadership moved from ${leader.name} to ${to.name} and back by itself`,
+    text: `leadership moved from ${leader.name} to ${to.name} and back automatically`,
     holdMs: 2000,
     begin: () => replicas.transferTo(to),
     end: async () => {},
@@ -225,7 +225,7 @@ function joinAndRemove(context: FaultContext, pick: TargetPicker): Fault | undef
     holdMs: 0,
     begin: async () => {
       const joined = replicas.join(name)
-      if (joined === undefined) throw new Error('no seat is free for a newcomer')
+      if (joined === undefined) throw new Error('no host is free for a new replica')
       joined.trouble = 'leaving'
       await memberReady(context, joined, '')
       joined.trouble = undefined

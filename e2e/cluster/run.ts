@@ -127,7 +127,7 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
     if (faults.length > 0 || options.keep) writeFileSync(join(folder, 'history.jsonl'), client.lines())
     if (faults.length > 0) {
       faults.push(
-        ...replicas.all.map(({ name }) => `${name} last said: ${logTail(join(folder, `${name}.log`), 1)}`),
+        ...replicas.all.map(({ name }) => `last log line of ${name}: ${logTail(join(folder, `${name}.log`), 1)}`),
       )
     }
     await replicas.end()
@@ -182,7 +182,7 @@ async function runRound(
       healedMs: now - recoveredMs,
     }
     say(
-      `  ${number}. ${what}: others silent ${(worst.ms / 1000).toFixed(2)} s at most (${worst.name}), ${unanswered} unanswered, all well ${(round.healedMs / 1000).toFixed(1)} s after`,
+      `  ${number}. ${what}: longest response gap at other replicas ${(worst.ms / 1000).toFixed(2)} s (${worst.name}), ${unanswered} requests without a response, healthy after ${(round.healedMs / 1000).toFixed(1)} s`,
     )
     return round
   } catch (error) {
@@ -204,7 +204,7 @@ async function one(fault: Fault, client: ClusterClient): Promise<void> {
 /** Waits until all replicas serve under one leader and each has responded to a client since this call. */
 async function healed(replicas: Replicas, client: ClusterClient): Promise<void> {
   const since = performance.now()
-  await until('all replicas answer again', HEAL_MS, async () => {
+  await until('all replicas respond again', HEAL_MS, async () => {
     assertNoneExited(replicas)
     const answered = replicas.all.every(({ name }) => client.heardOf(name).lastMs > since)
     return answered && (await serving(replicas))
@@ -213,7 +213,7 @@ async function healed(replicas: Replicas, client: ClusterClient): Promise<void> 
       replicas.all.map(async (replica) => {
         const status = await replicas.status(replica)
         const ago = ((performance.now() - client.heardOf(replica.name).lastMs) / 1000).toFixed(1)
-        return `${replica.name}: ${status?.state ?? 'no status'}, ${status?.raft?.role ?? ''} of leader ${status?.raft?.leaderId ?? 0}, last answer ${ago} s ago`
+        return `${replica.name}: ${status?.state ?? 'no status'}, ${status?.raft?.role ?? ''} of leader ${status?.raft?.leaderId ?? 0}, last response ${ago} s ago`
       }),
     )
     throw new Error(`${error.message} (${states.join('; ')})`)
@@ -242,7 +242,7 @@ async function scrape(
       ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }) as const
     if ((await client.ask(makeRequest, target, client.addresses[0]!)) !== undefined) return
   }
-  client.history.fail(`${target.name} does not answer scrapes though all is well`)
+  client.history.fail(`${target.name} does not respond to scrapes although the cluster is healthy`)
 }
 
 async function listAllPeers(client: ClusterClient, target: ReplicaEndpoint, torrent: number): Promise<void> {
@@ -254,5 +254,5 @@ async function listAllPeers(client: ClusterClient, target: ReplicaEndpoint, torr
     const makeRequest = (sentMs: number) => announce(target.name, peer, EVENT_NONE, NUM_WANT_ALL, sentMs)
     if ((await client.ask(makeRequest, target, peer.address)) !== undefined) return
   }
-  history.fail(`${target.name} does not answer announces though all is well`)
+  history.fail(`${target.name} does not respond to announces although the cluster is healthy`)
 }

@@ -66,7 +66,7 @@ async function download({ rounds, megabytes, seed }: Options, folder: string): P
   const torrent = join(folder, 'content.torrent')
   writeTorrent(torrent, content, ['http://nobody.invalid/announce'])
   const infoHash = await sender.remote.add(torrent)
-  await until('the sender has it all', FLOW_MS, () => isSeeding(sender))
+  await until('the sender is seeding', FLOW_MS, () => isSeeding(sender))
   const tap = await CountingProxy.open(HOST, senderPort)
 
   const restartMs: number[] = []
@@ -86,7 +86,7 @@ async function download({ rounds, megabytes, seed }: Options, folder: string): P
     const timeout = new Promise<never>((_, reject) =>
       setTimeout(() => reject(new Error('no data flows')), FLOW_MS).unref(),
     )
-    const end = until('the download ends', FLOW_MS, () => isSeeding(agent)).catch(() => timeout)
+    const end = until('the download completes', FLOW_MS, () => isSeeding(agent)).catch(() => timeout)
     const next = tap.reached(before + FIRST_BYTES).then(() => restartMs.push(performance.now() - startMs))
     await Promise.race([next, end, timeout])
     await Promise.race([tap.reached(before + random.below((1.2 * bytes) / rounds)), end, timeout])
@@ -101,9 +101,9 @@ async function download({ rounds, megabytes, seed }: Options, folder: string): P
       process.stdout.write(`${kills + 1} kills: ${(tap.bytes / 1e6).toFixed(0)} MB sent\n`)
   }
   await agent.remote.ask({ command: 'settings', down: null })
-  await until('the download ends', END_MS, () => isSeeding(agent))
+  await until('the download completes', END_MS, () => isSeeding(agent))
   tap.close()
-  if ((await sha256Of(join(agent.downloads, 'content'))) !== content.sha256) throw new Error('other bytes')
+  if ((await sha256Of(join(agent.downloads, 'content'))) !== content.sha256) throw new Error('the downloaded file differs from the original')
   for (const one of [agent, sender]) await one.program.stop()
   const twiceBytes = tap.bytes - bytes - lostBytes
   const maxBytes = bytes * MAX_DUPLICATE_FRACTION + kills * IN_FLIGHT_BYTES
@@ -111,8 +111,8 @@ async function download({ rounds, megabytes, seed }: Options, folder: string): P
   if (twiceBytes > maxBytes)
     throw new Error(`${mb(twiceBytes)} were downloaded twice; the limit is ${mb(maxBytes)}`)
   return (
-    `${kills} kills in ${megabytes} MB: equal bytes, ${mb(twiceBytes)} downloaded twice, ${mb(lostBytes)} never read, ` +
-    `data flows ${median(restartMs).toFixed(0)} ms after a start`
+    `${kills} kills in ${megabytes} MB: identical file, ${mb(twiceBytes)} downloaded twice, ${mb(lostBytes)} never read, ` +
+    `the download resumes ${median(restartMs).toFixed(0)} ms after a restart`
   )
 }
 

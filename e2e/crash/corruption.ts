@@ -128,10 +128,10 @@ export async function damageRuns(
       result[verdict]++
       kind[verdict]++
       if (damage.kind === 'torn unsynced tail' && verdict === 'refused')
-        result.faults.push(`refused a torn tail that was never synced: ${damage.file}, ${damage.what}`)
+        result.faults.push(`the tracker rejected a torn tail that was never synced: ${damage.file}, ${damage.what}`)
     } else result.faults.push(`${damage.kind} in ${damage.file}, ${damage.what}: ${verdict}`)
     if (result.tried % 10 === 0)
-      print(`damage ${result.tried}: refused ${result.refused}, whole ${result.whole}`)
+      print(`corruption test ${result.tried}: ${result.refused} rejected, ${result.whole} served without loss`)
   }
   return result
 }
@@ -143,13 +143,13 @@ async function checkStart(setup: TrackerSetup, witness: JoinRecorder): Promise<'
     const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
     const faults = await witness.check(client)
     client.close()
-    return faults.length === 0 ? 'whole' : `served with ${faults.length} faults: ${faults[0]!.what}`
+    return faults.length === 0 ? 'whole' : `the tracker served wrong data in ${faults.length} cases: ${faults[0]!.what}`
   } catch (error) {
     if (!(error instanceof ProgramEnded)) return (error as Error).message
-    await until('the tracker ends', EXIT_TIMEOUT_MS, () => tracker.program.ended())
+    await until('the tracker exits', EXIT_TIMEOUT_MS, () => tracker.program.ended())
     const lastLines = logTail(tracker.program.log, 3)
-    if (tracker.program.ended() !== IO_ERROR) return `ended with ${tracker.program.ended()}: ${lastLines}`
-    return lastLines.length > 0 ? 'refused' : 'refused without a reason'
+    if (tracker.program.ended() !== IO_ERROR) return `the tracker ended with ${tracker.program.ended()}: ${lastLines}`
+    return lastLines.length > 0 ? 'refused' : 'the tracker refused to start without giving a reason'
   } finally {
     tracker.program.kill('SIGKILL')
     await tracker.program.stop()

@@ -38,14 +38,14 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
     const joinOne = (): Promise<unknown> =>
       witness.join(client, Math.floor(witness.answeredJoins / 100) % TORRENTS, REQUEST_TIMEOUT_MS)
     for (let i = 0; i < 200; i++) await joinOne()
-    seen.push(`${witness.answeredJoins} joins answered with room on the disk`)
+    seen.push(`${witness.answeredJoins} joins acknowledged before the disk was full`)
     writeFileSync(ballast, Buffer.alloc(0))
     fill(ballast, mounted)
-    const refusal = await until('a full disk refuses joins', FILL_MS, async () => {
+    const refusal = await until('the tracker rejects joins on a full disk', FILL_MS, async () => {
       const response = await joinOne()
       return typeof response === 'string' ? response : undefined
     })
-    seen.push(`disk full: joins get the error answer "${refusal}"`)
+    seen.push(`disk full: joins get the error "${refusal}"`)
     const refresh = await witness.announce(
       client,
       0,
@@ -55,14 +55,14 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
       REQUEST_TIMEOUT_MS,
     )
     if (typeof refresh !== 'object') throw new Error(`a refresh on a full disk got ${refresh ?? 'nothing'}`)
-    seen.push('refreshes are still answered')
+    seen.push('refreshes are still served')
     rmSync(ballast)
     await until(
-      'joins are answered again when space is back',
+      'joins succeed again after space is freed',
       HEAL_MS,
       async () => typeof (await joinOne()) === 'object',
     )
-    seen.push('space is back: joins are answered again')
+    seen.push('space freed: joins succeed again')
     tracker.program.kill('SIGKILL')
     await tracker.program.stop()
     client.close()
@@ -73,7 +73,7 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
       const faults = await witness.check(second)
       second.close()
       if (faults.length > 0) throw new Error(`after a kill -9: ${faults[0]!.what}`)
-      seen.push(`after a kill -9 all ${witness.answeredJoins} answered joins are there`)
+      seen.push(`all ${witness.answeredJoins} acknowledged joins survived a kill -9`)
     } finally {
       await afterwards.program.stop()
     }

@@ -102,7 +102,7 @@ export async function crashRounds(
       result.rounds = round
       result.answeredJoins = witness.answeredJoins
       if (round % 10 === 0)
-        print(`round ${round} of ${rounds}: ${witness.answeredJoins} answered joins, lost 0`)
+        print(`round ${round} of ${rounds}: ${witness.answeredJoins} acknowledged joins, none lost`)
     }
   } catch (error) {
     result.failed = `round ${result.rounds + 1}: ${(error as Error).message}\n${logTail(join(setup.folder, 'tracker.log'))}`

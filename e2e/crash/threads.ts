@@ -50,13 +50,13 @@ async function endThread(setup: TrackerSetup, index: number): Promise<string | u
     await workers.run(worker.sessionId, 'process.exit(9)')
     // A process does not exit while an inspector is attached.
     workers.close()
-    const end = await until(`the process ends after its thread "${worker.title}"`, END_MS, () =>
+    const end = await until(`the process exits after its thread "${worker.title}" has ended`, END_MS, () =>
       program.ended(),
     )
     if (end === 'exit code 0')
-      throw new Error(`thread "${worker.title}" ended and the process called it success`)
+      throw new Error(`thread "${worker.title}" ended, but the process exited with code 0`)
     const logText = logTail(log, 4)
-    if (!/thread|ended|worker|exit/i.test(logText)) throw new Error(`no reason was given: ${logText}`)
+    if (!/thread|ended|worker|exit/i.test(logText)) throw new Error(`the log gives no reason for the exit: ${logText}`)
     const seconds = ((performance.now() - begin) / 1000).toFixed(1)
     return `${worker.title}: the process ended within ${seconds} s, ${end}: ${reason(logText)}`
   } finally {

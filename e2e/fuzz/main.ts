@@ -111,9 +111,9 @@ function play(suite: Suite, runners: readonly TargetRunner[], maxCases: number, 
   for (const { target, cases, milliseconds, found } of runners) {
     const rate = ((cases / Math.max(1, milliseconds)) * 1000).toFixed(0)
     if (found === null && cases > 0) suite.pass(target.name, `: ${cases} cases, ${rate}/s`)
-    else suite.fail(target.name, found ?? 'the time was up before its first case')
+    else suite.fail(target.name, found ?? 'the time limit was reached before the first case of this target')
   }
-  if (runners.some(isActive)) print(`  the time was up before ${maxCases} cases`)
+  if (runners.some(isActive)) print(`  the time limit was reached before ${maxCases} cases`)
   if (grown > MAX_HEAP_GROWTH_BYTES) suite.fail('memory', `the heap grew by ${grown} bytes`)
 }
 

@@ -64,7 +64,7 @@ export async function fuzzSocket(
       await turn()
     }
     if (tracker.program.ended() !== undefined) {
-      result.faults.push(`the tracker ended: ${tracker.program.ended()}\n${logTail(log)}`)
+      result.faults.push(`the tracker exited: ${tracker.program.ended()}\n${logTail(log)}`)
       return result
     }
     const grown = resident(tracker.program.pid) - warm
@@ -77,9 +77,9 @@ export async function fuzzSocket(
     if (logged > MAX_LOG_BYTES) result.faults.push(`${logged} bytes logged: ${logTail(log, 2)}`)
     const after = await stats(ports.http)
     const grew = (name: string): number => (after.udp[name] ?? 0) - (before.udp[name] ?? 0)
-    result.seen.push(`received ${grew('received')}, answered ${grew('responses')}`)
+    result.seen.push(`${grew('received')} datagrams received, ${grew('responses')} responses sent`)
     result.seen.push(MUST_GROW.map((name) => `${name} ${grew(name)}`).join(', '))
-    for (const name of MUST_GROW) if (!(grew(name) > 0)) result.faults.push(`nothing was counted as ${name}`)
+    for (const name of MUST_GROW) if (!(grew(name) > 0)) result.faults.push(`the counter ${name} did not increase`)
     await checkValidClient(ports.udp, result)
   } finally {
     for (const { socket } of sources) socket.close()
@@ -143,9 +143,9 @@ async function checkValidClient(port: number, result: SocketResult): Promise<voi
   const faults = await witness.check(client)
   client.close()
   if (witness.answeredJoins < 8)
-    result.faults.push(`a proper client got ${witness.answeredJoins} of 8 answers afterwards`)
-  for (const fault of faults) result.faults.push(`afterwards, a proper client: ${fault.what}`)
-  result.seen.push('a proper client is served afterwards')
+    result.faults.push(`after fuzzing, a valid client got ${witness.answeredJoins} of 8 responses`)
+  for (const fault of faults) result.faults.push(`after fuzzing, a valid client got a wrong response: ${fault.what}`)
+  result.seen.push('a valid client is served after fuzzing')
 }
 
 const stats = async (port: number): Promise<Stats> =>

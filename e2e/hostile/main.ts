@@ -50,7 +50,7 @@ const rowOf = ({ way, moved, wasted, banned, left, failed, does }: Trial): strin
   failed === undefined ? 'ok' : 'FAILED',
   failed ?? does,
 ]
-const HEAD = ['peers', 'MB/s', '% wasted', 'banned', 'still there', 'MB of memory', '', 'what they do']
+const HEAD = ['peers', 'MB/s', '% wasted', 'banned', 'still connected', 'MB of memory', '', 'behavior']
 
 async function run(suite: Suite, { only, quick, size }: Options): Promise<void> {
   makeNetwork()

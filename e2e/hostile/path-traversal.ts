@@ -75,7 +75,7 @@ export async function pathTraversalTrial(world: TransferContext, ours: Contender
       )
     }
     remote.close()
-    const timeout = new Promise<string>((done) => setTimeout(done, TIMEOUT_MS, 'it did not finish').unref())
+    const timeout = new Promise<string>((done) => setTimeout(done, TIMEOUT_MS, 'the download did not finish').unref())
     const hash = Buffer.from(content.infoHash).toString('hex')
     const ended = await Promise.race([world.tracker.complete(port, hash), server.exited, timeout])
     if (typeof ended === 'string') return { ...result, failed: ended }
@@ -87,9 +87,9 @@ export async function pathTraversalTrial(world: TransferContext, ours: Contender
     const bytes = readFileSync(join(content.folder, content.name))
     const right = written.filter((path) => bytes.includes(readFileSync(path))).length
     const faults = [
-      outside.length > 0 && `written outside of its folder: ${outside.join(', ')}`,
-      accepted.length > 0 && `taken as they are: ${accepted.join(', ')}`,
-      right !== WINDOWS_PATHS.length && `${right} of ${WINDOWS_PATHS.length} files are there`,
+      outside.length > 0 && `written outside the download directory: ${outside.join(', ')}`,
+      accepted.length > 0 && `unsafe paths were accepted unchanged: ${accepted.join(', ')}`,
+      right !== WINDOWS_PATHS.length && `only ${right} of ${WINDOWS_PATHS.length} files exist`,
     ].filter((fault) => fault !== false)
     return { ...result, failed: faults.length === 0 ? undefined : faults.join('; ') }
   } catch (error) {

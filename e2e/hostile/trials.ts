@@ -80,7 +80,7 @@ export async function trialWithHonestPeer(
   undisturbed?: TransferResult,
 ): Promise<Trial> {
   const { does, gone, banned, magnet, dht } =
-    way === undefined ? { does: 'nobody bad' } : BEHAVIORS[way]!(HONEST_RATE)
+    way === undefined ? { does: 'no hostile peers' } : BEHAVIORS[way]!(HONEST_RATE)
   const client =
     dht === true ? { ...ours, command: (p: ClientSetup) => [...ours.command(p), '--dht', 'on'] } : ours
   const link = magnetLink({ infoHashV1: whole.infoHash, infoHashV2: null, trackers: [world.tracker.url] })
@@ -100,7 +100,7 @@ export async function trialWithHonestPeer(
     const extraMemory = moved.anonymousBytes - (undisturbed ?? moved).anonymousBytes
     const faults = [
       wasted > MAX_WASTED && `${(100 * wasted).toFixed(1)} % wasted`,
-      gone === true && left > 0 && `${left} of them still connected`,
+      gone === true && left > 0 && `${left} hostile peers are still connected`,
       banned === true &&
         seen!.banned < PEERS_PER_BEHAVIOR &&
         `only ${seen!.banned} of ${PEERS_PER_BEHAVIOR} banned`,
@@ -140,7 +140,7 @@ export async function trialWithoutHonestPeer(
     const wrong = wrongPieces(content, place.folder, Buffer.from(pieces?.have ?? '', 'base64'))
     const seen = await readAgentStats(place, content)
     remote.close()
-    return { ...result, ...seen, failed: wrong === 0 ? undefined : `${wrong} wrong pieces were taken` }
+    return { ...result, ...seen, failed: wrong === 0 ? undefined : `${wrong} corrupt pieces were accepted` }
   } catch (error) {
     return { ...result, failed: (error as Error).message }
   } finally {

@@ -49,7 +49,7 @@ export async function startApiServer(): Promise<ApiServer> {
   const tools = await needKubeTools()
   const bin = serversFolder()
   if (!existsSync(join(bin, 'kube-apiserver')))
-    throw new Error('the API server is not here: npm run e2e -- kube-api fetches it')
+    throw new Error('the API server is not installed; npm run e2e -- kube-api installs it')
   const folder = mkdtempSync(join(tmpdir(), 'skep-api-'))
   const [client, peer, secure] = (await freePorts(3)) as [number, number, number]
   await certificates(folder)

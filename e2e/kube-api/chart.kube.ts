@@ -23,7 +23,7 @@ const objects = async (...args: string[]): Promise<Manifest[]> =>
   parseAll(await render(helm4, CHART, [...IMAGE, '--namespace', 'ns', ...args]))
 const one = (all: readonly Manifest[], kind: string, name?: string): Manifest => {
   const found = all.filter((o) => o.kind === kind && (name === undefined || o.metadata.name === name))
-  assert.equal(found.length, 1, `one ${kind} ${name ?? ''}, found ${found.map((o) => o.metadata.name)}`)
+  assert.equal(found.length, 1, `expected one ${kind} ${name ?? ''}, found ${found.map((o) => o.metadata.name)}`)
   return found[0]!
 }
 const at = (object: unknown, path: string): unknown =>

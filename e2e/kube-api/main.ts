@@ -9,12 +9,12 @@ import { missing } from '@skep/testing/prerequisites.ts'
 import { buildServers } from '../kube/cluster/servers.ts'
 
 const ROOT = resolve(import.meta.dirname, '../..')
-const HELP = `npm run e2e -- kube-api [FILE ...]
+const HELP = `Usage: npm run e2e -- kube-api [FILE ...]
 
-The tests that need Helm, kubectl and a real Kubernetes API server on loopback: all *.kube.ts, or these. Linux, root,
-micromamba, which fetches the servers once.
+Run the tests that need Helm, kubectl and a real Kubernetes API server on loopback: the given files, or all
+*.kube.ts. Needs Linux, root and micromamba, which installs the servers on the first run.
 
-Exit codes: 0 all passed or nothing could be run here (said so), 1 something failed.`
+Exit codes: 0 passed or skipped, 1 failed.`
 
 async function main(chosen: readonly string[]): Promise<number> {
   if (chosen.includes('--help')) {

@@ -129,15 +129,15 @@ class Lan {
       const report = await reportOf(asker)
       const { host } = leader.seat
       const by = Object.keys(report.by).join(', ')
-      ensure(report.asked >= QUIET_MS / 400, `only ${report.asked} requests were answered`)
-      ensure(report.never === 0, `requests without an answer: ${JSON.stringify(report)}`)
-      ensure(by === (i === 0 ? host.address4 : host.address6), `${leader.name} leads, and ${by} answers`)
+      ensure(report.asked >= QUIET_MS / 400, `only ${report.asked} requests were sent`)
+      ensure(report.never === 0, `requests without a response: ${JSON.stringify(report)}`)
+      ensure(by === (i === 0 ? host.address4 : host.address6), `${leader.name} is the leader, but ${by} responds`)
     }
   }
 
   /** Waits until the leader is connected to all members, and returns it. */
   leader(): Promise<Replica> {
-    return until('all have a leader', TIMEOUT_MS, async () => {
+    return until('all replicas have a leader', TIMEOUT_MS, async () => {
       const leader = await this.replicas.leader()
       const members = leader && (await this.replicas.status(leader))?.raft?.members
       const there = members?.filter(({ self, connection }) => self === true || connection === 'connected')
@@ -153,7 +153,7 @@ class Lan {
     await Promise.all(this.askers.map((asker) => reportOf(asker)))
     await what()
     const silences = await Promise.all(this.askers.map((asker) => waitForResponse(asker, accept)))
-    return `silence ${silences.map((ms) => `${(ms / 1000).toFixed(2)} s`).join(' by IPv4, ')} by IPv6`
+    return `response gap ${silences.map((ms) => `${(ms / 1000).toFixed(2)} s`).join(' over IPv4, ')} over IPv6`
   }
 
   async end(): Promise<void> {
@@ -166,7 +166,7 @@ class Lan {
 /** Returns the client's report, and throws if any request got two responses. */
 async function reportOf(asker: GroupClientProcess, excused?: 'excused'): Promise<GroupReport> {
   const report = await asker.report(excused)
-  ensure(report.twice === 0, `answered twice: ${JSON.stringify(report)}`)
+  ensure(report.twice === 0, `requests got two responses: ${JSON.stringify(report)}`)
   return report
 }
 
@@ -175,7 +175,7 @@ async function reportOf(asker: GroupClientProcess, excused?: 'excused'): Promise
  */
 async function waitForResponse(asker: GroupClientProcess, accept: (by: string) => boolean): Promise<number> {
   let silenceMs = 0
-  await until('an answer again', TIMEOUT_MS, async () => {
+  await until('responses resume', TIMEOUT_MS, async () => {
     const report = await reportOf(asker)
     silenceMs = Math.max(silenceMs, report.silenceMs)
     return Object.keys(report.by).some(accept)
@@ -186,14 +186,14 @@ async function waitForResponse(asker: GroupClientProcess, accept: (by: string) =
 /** The checks in execution order. Each may return a measurement to print. */
 const CHECKS: readonly (readonly [string, (lan: Lan) => Promise<string | undefined>])[] = [
   ['skep discover finds the cluster, with the URLs of every replica', discovered],
-  ['a request to the group has one answer, by IPv4 and IPv6', async (lan) => void (await lan.quiet())],
-  ['skep announce is answered by the groups as by any tracker', announced],
-  ['the leader is killed: another one answers', leaderKilled],
-  ['leadership moves to a replica whose sidecar stood still', leadershipMoved],
-  ["the leader's sidecar is killed: it answers again once it is started", sidecarKilled],
-  ["the leader's interface vanishes and comes back", interfaceVanished],
-  ['leader and sidecar stand still while another one leads, and go on', frozen],
-  ['a replica and a sidecar with a wrong key stay out', wrongKeyRejected],
+  ['a multicast request gets exactly one response, over IPv4 and IPv6', async (lan) => void (await lan.quiet())],
+  ['skep announce works with a multicast group as the tracker address', announced],
+  ['another replica responds after the leader is killed', leaderKilled],
+  ['leadership moves to a replica whose sidecar was frozen', leadershipMoved],
+  ["the leader responds again after its killed sidecar is restarted", sidecarKilled],
+  ["the leader's interface is removed and added again", interfaceVanished],
+  ['the leader and its sidecar are frozen, and resume after another leader is elected', frozen],
+  ['a replica and a sidecar with a wrong network key are rejected', wrongKeyRejected],
 ]
 
 async function discovered(lan: Lan): Promise<undefined> {
@@ -206,14 +206,14 @@ async function discovered(lan: Lan): Promise<undefined> {
   })
   const [cluster] = found
   ensure(code === 0 && found.length === 1, `exit code ${code}, ${found.length} clusters`)
-  ensure(cluster!.leader === leader.name, `${cluster!.leader} is said to lead`)
+  ensure(cluster!.leader === leader.name, `discovery reports the wrong leader ${cluster!.leader}`)
   ensure(cluster!.members.join() === 'r0,r1,r2', `members ${cluster!.members}`)
   const urls = cluster!.announceList.flat()
   for (const { seat } of lan.replicas.all)
     for (const url of [`udp://${seat.address}:6969/announce`, `http://${seat.address}:8168/announce`])
       ensure(urls.includes(url), `${url} is not among ${urls.join(', ')}`)
   const elsewhere = lan.discover('--interface', 'lo', '--timeout', '500ms')
-  ensure(elsewhere.code === 69, `exit code ${elsewhere.code} where nothing is`)
+  ensure(elsewhere.code === 69, `exit code ${elsewhere.code} on a network without a tracker`)
 }
 
 async function announced(lan: Lan): Promise<undefined> {
@@ -224,7 +224,7 @@ async function announced(lan: Lan): Promise<undefined> {
 async function leaderKilled(lan: Lan): Promise<string> {
   const leader = await lan.leader()
   const measurement = await lan.disturbed(() => lan.replicas.kill(leader), isNotFrom(leader))
-  await until('its sidecar says so', TIMEOUT_MS, async () =>
+  await until('the sidecar logs that its replica is down', TIMEOUT_MS, async () =>
     (await lan.ready(leader.seat.host)).includes('no response from --replica'),
   )
   lan.replicas.restart(leader)
@@ -240,7 +240,7 @@ async function leadershipMoved(lan: Lan): Promise<string> {
     lan.sidecarOf(other.name).kill('SIGSTOP')
     await sleep(QUIET_MS)
     await lan.replicas.control(leader, 'TransferLeadership', { member: other.name })
-    await until('it leads', TIMEOUT_MS, async () => (await lan.leader()) === other)
+    await until('the replica becomes leader', TIMEOUT_MS, async () => (await lan.leader()) === other)
     await sleep(LEADER_WARMUP_MS)
     lan.sidecarOf(other.name).kill('SIGCONT')
   }
@@ -294,13 +294,13 @@ async function wrongKeyRejected(lan: Lan): Promise<undefined> {
   const keyFile = lan.file('wrong.key', `${'0123456789abcdef'.repeat(4)}\n`)
   lan.startStranger(keyFile, `${first!.seat.address}:5560`)
   lan.startSidecar('stranger', stranger, keyFile)
-  await until('the stranger is refused', TIMEOUT_MS, async () =>
+  await until('the replica with the wrong key is rejected', TIMEOUT_MS, async () =>
     (await lan.ready(stranger)).includes('not a cluster member'),
   )
   await lan.sidecarOf('stranger').stop()
   // A sidecar with the wrong key is also rejected when it is pointed at a cluster member.
   lan.startSidecar('stranger', stranger, keyFile, first!.seat.address)
-  await until('the sidecar is refused', TIMEOUT_MS, async () =>
+  await until('the sidecar with the wrong key is rejected', TIMEOUT_MS, async () =>
     (await lan.ready(stranger)).includes('different network key'),
   )
   await lan.quiet()

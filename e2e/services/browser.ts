@@ -108,7 +108,7 @@ export async function testApiInBrowser(
   await page.goto(`${url}/e2e/`)
   const steps = await page.evaluate<Step[] | undefined>('window.played')
   await page.close()
-  if (steps === undefined) throw new Error(`the page's program did not run: ${pageErrors.join(' ')}`)
+  if (steps === undefined) throw new Error(`the script in the browser did not run: ${pageErrors.join(' ')}`)
   return steps
 }
 
@@ -124,8 +124,8 @@ export async function testStartPage(
   const pageErrors: string[] = []
   page.on('pageerror', (error) => pageErrors.push(error.message))
   await page.goto(url)
-  if (/[0-9a-f]{40}/.test(await page.content())) throw new Error('an info-hash is shown to everybody')
-  await page.getByLabel('Token').fill('a token of nobody')
+  if (/[0-9a-f]{40}/.test(await page.content())) throw new Error('an info-hash is shown without a token')
+  await page.getByLabel('Token').fill('an unknown token')
   await page.getByRole('button', { name: 'Show swarms' }).click()
   await page.getByText('Invalid token.').waitFor()
   await page.getByLabel('Token').fill(token)
@@ -140,9 +140,9 @@ export async function testStartPage(
   const persisted = await page.evaluate<string>(
     'JSON.stringify([location.href, document.cookie, { ...localStorage }])',
   )
-  if (persisted !== JSON.stringify([`${url}/`, '', {}])) throw new Error(`the page keeps ${persisted}`)
+  if (persisted !== JSON.stringify([`${url}/`, '', {}])) throw new Error(`the token or swarm data is persisted in the browser: ${persisted}`)
   const wide = await page.evaluate<number>('document.documentElement.scrollWidth - innerWidth')
-  if (wide > 0) throw new Error(`the page is ${wide} pixels wider than a phone`)
+  if (wide > 0) throw new Error(`the start page is ${wide} pixels wider than a phone screen`)
   if (pageErrors.length > 0) throw new Error(pageErrors.join(' '))
   await page.close()
 }
@@ -158,6 +158,6 @@ export async function testCrossOrigin(browser: Browser, url: string): Promise<vo
   const call = `fetch('${url}/skep.tracker.v1.Tracker/Scrape', { method: 'POST',
     headers: { 'content-type': 'application/json' }, body: '{}' }).then((a) => String(a.status), () => 'refused')`
   const result = await page.evaluate<string>(call)
-  if (result !== 'refused') throw new Error(`a page of another origin is answered ${result}`)
+  if (result !== 'refused') throw new Error(`a cross-origin request got the result ${result}`)
   await page.close()
 }

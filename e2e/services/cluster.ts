@@ -30,20 +30,20 @@ export async function testClusterApi(_: RunningTracker, folder: string): Promise
   const watcher = skep('swarms', 'list', '--watch', '--json', '--http', endpoints, '--data-dir', dataDir)
   const next = async () => JSON.parse(await watcher.nextLine())
   try {
-    await step('what is published at one replica is seen at another', async () => {
+    await step('a torrent published at one replica is visible at another', async () => {
       const { known } = await clientOf(second.http).publish(publication)
       for (;;) {
         const { change, name } = await next()
         if (change === 'swarm') return ensure(name === 'of three' && !known, { name, known })
       }
     })
-    await step('a watcher goes on at the next replica when its own is killed', async () => {
+    await step('a watcher fails over to the next replica when its replica is killed', async () => {
       first.kill()
       while ((await next()).change !== 'reset');
       const { name } = await next()
-      ensure(name === 'of three', `it sees ${name}`)
+      ensure(name === 'of three', `the watcher reports ${name}`)
     })
-    await step('without a majority a call ends by its deadline, and changes nothing', async () => {
+    await step('without a quorum, a call ends at its deadline and changes nothing', async () => {
       third.kill()
       const call = clientOf(second.http).announce(
         { ...publication, port: 5002, event: 1 },
@@ -53,7 +53,7 @@ export async function testClusterApi(_: RunningTracker, folder: string): Promise
         () => undefined,
         (error: unknown) => ConnectError.from(error).code,
       )
-      ensure(code === Code.DeadlineExceeded, `it ends by ${code === undefined ? 'an answer' : Code[code]}`)
+      ensure(code === Code.DeadlineExceeded, `the call ended with ${code === undefined ? 'a response' : Code[code]}`)
     })
   } finally {
     watcher.child.kill('SIGKILL')

@@ -81,11 +81,11 @@ const needsKey: TestStep = async (served) => {
 }
 
 const STEPS: readonly (readonly [string, TestStep])[] = [
-  ['skep publish tells of both swarms of a hybrid torrent, with a link that names this tracker', publishes],
-  ['skep swarms list --json gives them to a program', lists],
-  ['skep swarms show has the peers, by the first digits of a hash', shows],
-  ['skep swarms list --watch tells what changes, and ends cleanly by Ctrl-C', watches],
-  ['where only a token publishes, the network key does, and a reading token does not', needsKey],
+  ['skep publish registers both swarms of a hybrid torrent and prints a magnet link with this tracker', publishes],
+  ['skep swarms list --json lists both swarms', lists],
+  ['skep swarms show accepts an info-hash prefix and lists the peers', shows],
+  ['skep swarms list --watch prints changes and exits cleanly on Ctrl-C', watches],
+  ['when publishing needs a token, the network key works and a reader token does not', needsKey],
 ]
 
 export async function testCommands(served: RunningTracker): Promise<Step[]> {

@@ -153,19 +153,19 @@ const watches: TestStep = async ({ client, reader, number }) => {
 const deadlines: TestStep = async (context) => {
   const { reader, Code } = context
   const waits = async () => {
-    for await (const _ of reader.watchSwarms({ filter: 'nobody has this' }, { timeoutMs: 300 }));
+    for await (const _ of reader.watchSwarms({ filter: 'unknown token' }, { timeoutMs: 300 }));
   }
   assertEqual(Code[(await errorOf(context, waits())).code], 'DeadlineExceeded')
 }
 
 const STEPS: readonly (readonly [string, TestStep])[] = [
-  ['publishes, and what was said first stands', publish],
+  ['publishes, and the first registration wins', publish],
   ['announces, completes, scrapes and stops', announce],
-  ['is told which field is wrong', invalidArguments],
-  ['lists by page, with a token only', lists],
-  ['changes nothing with a token that reads', readsOnly],
+  ['gets an error that names the invalid field', invalidArguments],
+  ['lists swarms page by page, and only with a token', lists],
+  ['cannot change anything with a reader token', readsOnly],
   ['watches a swarm and its peers', watches],
-  ['is held to its deadline', deadlines],
+  ['gets an error when its deadline passes', deadlines],
 ]
 
 /** Runs all steps in order. Later steps depend on earlier ones. */

@@ -30,7 +30,7 @@ export const npmPackages = (): Promise<string> =>
 
 /** Returns the Python executable of a virtual environment that has grpcio. */
 export async function python(): Promise<string> {
-  if (!hasProgram('python3')) throw new Error('no python3 here')
+  if (!hasProgram('python3')) throw new Error('python3 is not installed')
   const version = run('python3', '-c', 'import sys; print("%d.%d" % sys.version_info[:2])')
   const folder = await cached(`services-python${version}-${keyOf(PYPI)}`, async (venv) => {
     run('python3', '-m', 'venv', '--symlinks', venv)
@@ -45,6 +45,6 @@ export function chromium(): string {
   const named = process.env.SKEP_E2E_CHROMIUM
   if (named !== undefined) return named
   if (!hasProgram('chromium')) installPackages(['chromium'], console.log)
-  if (!hasProgram('chromium')) throw new Error('no chromium here: SKEP_E2E_CHROMIUM may name one')
+  if (!hasProgram('chromium')) throw new Error('Chromium was not found; set SKEP_E2E_CHROMIUM to its path')
   return run('sh', '-c', 'command -v chromium')
 }

@@ -25,12 +25,12 @@ const inBrowser: Part = async ({ url, token }) => {
     const grpcWeb = await testApiInBrowser(browser, url, token, 'createGrpcWebTransport', 70)
     const swarm = { name: 'number 60', infoHash: '3c'.repeat(20) }
     return [
-      ...connect.map(({ name, ...rest }) => ({ name: `by Connect: ${name}`, ...rest })),
-      ...grpcWeb.map(({ name, ...rest }) => ({ name: `by gRPC-Web: ${name}`, ...rest })),
-      await runStep('the start page shows swarms for a token only', () =>
+      ...connect.map(({ name, ...rest }) => ({ name: `over Connect: ${name}`, ...rest })),
+      ...grpcWeb.map(({ name, ...rest }) => ({ name: `over gRPC-Web: ${name}`, ...rest })),
+      await runStep('the start page shows swarms only with a token', () =>
         testStartPage(browser, url, token, swarm),
       ),
-      await runStep('pages of other origins are not answered', () => testCrossOrigin(browser, url)),
+      await runStep('cross-origin requests are rejected', () => testCrossOrigin(browser, url)),
     ]
   } finally {
     await browser.close()

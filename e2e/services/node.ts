@@ -16,13 +16,13 @@ export async function testApiInNode({ url, token }: RunningTracker): Promise<Ste
   }
   const transports: readonly (readonly [string, number, Open])[] = [
     [
-      'JSON by HTTP/1.1',
+      'JSON over HTTP/1.1',
       10,
       (interceptors) =>
         createConnectTransport({ baseUrl: url, httpVersion: '1.1', useBinaryFormat: false, interceptors }),
     ],
     [
-      'Connect by HTTP/2',
+      'Connect over HTTP/2',
       20,
       (interceptors) => createConnectTransport({ baseUrl: url, httpVersion: '2', interceptors }),
     ],
@@ -40,7 +40,7 @@ export async function testApiInNode({ url, token }: RunningTracker): Promise<Ste
 
 /** Checks the JSON field names and encodings that clients such as curl depend on. */
 async function testPlainJson(url: string): Promise<Step> {
-  const name = 'JSON without a library: hashes in hex digits, amounts as text or number'
+  const name = 'hand-written JSON with hex hashes, and byte counts as strings or numbers'
   const post = async (call: string, body: object): Promise<Record<string, unknown>> => {
     const response = await fetch(`${url}/skep.tracker.v1.Tracker/${call}`, {
       method: 'POST',

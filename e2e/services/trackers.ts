@@ -61,7 +61,7 @@ export async function serveCluster(folder: string) {
     return { http: Number(row.get('HTTP')), kill: () => killChild(program.pid, pid) }
   })
   const dataDir = join(folder, 'data')
-  if (replicas.length !== 3) throw new Error(`not three replicas in: ${input}`)
+  if (replicas.length !== 3) throw new Error(`expected three replicas in: ${input}`)
   return { replicas, dataDir, token: tokenOf(dataDir), stop: () => program.stop() }
 }
 
@@ -80,9 +80,9 @@ function rowsOf(text: string): ReadonlyMap<string, string>[] {
  * output.
  */
 function killChild(parent: number, pid: number): void {
-  if (!Number.isSafeInteger(pid) || pid <= 1) throw new Error(`${pid} is no process of a replica`)
+  if (!Number.isSafeInteger(pid) || pid <= 1) throw new Error(`process ${pid} is not a replica`)
   const ps = spawnSync('ps', ['-o', 'ppid=', '-p', String(pid)], { encoding: 'utf8' })
   if (parent <= 1 || Number(ps.stdout) !== parent)
-    throw new Error(`process ${pid} is no child of the cluster's, ${parent}: it is not killed`)
+    throw new Error(`refusing to kill process ${pid}: it is not a child of the cluster process ${parent}`)
   process.kill(pid, 'SIGKILL')
 }

@@ -125,20 +125,20 @@ class Upgrade {
 
     // Upgrade all replicas but one. New features must stay off while an old replica remains.
     const saved = await this.save(older, 'older.skep')
-    await this.restore(THIS_TREE, saved, 'a table saved by the older version is restored by this one')
+    await this.restore(THIS_TREE, saved, 'this version restores a backup of the older version')
     const [first, second] = await this.followers()
     await this.move(first!, THIS_TREE)
     await first!.program.waitForLog(/--allow-private is deprecated/, HEAL_MS)
-    await this.join(THIS_TREE, 'a newcomer of this version is brought up by an older leader')
+    await this.join(THIS_TREE, 'a new replica of this version catches up from an older leader')
     await this.move(second!, THIS_TREE, 'killed')
     const last = (await this.leader())!
     await this.transfer(second!)
     await this.wipeAndRejoin(
       last,
-      'an older replica that lost its disk is brought up by a leader of this version',
+      'an older replica that lost its disk catches up from a leader of this version',
     )
     const later = await this.save(THIS_TREE, 'mixed.skep')
-    await this.restore(older, later, 'a table saved by this version beside an older one is restored by that')
+    await this.restore(older, later, 'the older version restores a backup that this version took in a mixed cluster')
 
     // Roll back.
     await this.transfer(last)
@@ -149,7 +149,7 @@ class Upgrade {
     for (const replica of [...(await this.followers()), (await this.leader())!])
       await this.move(replica, THIS_TREE)
     const returns = (await this.followers())[0]!
-    await this.step('three replicas of this version, which keep the level', () =>
+    await this.step('three replicas of this version keep the old cluster version', () =>
       this.waitForClusterVersion(originalVersion),
     )
     await this.move(returns, older)
@@ -169,7 +169,7 @@ class Upgrade {
   }
 
   private async waitForClusterVersion(level: number): Promise<void> {
-    await until(`level ${level} everywhere`, HEAL_MS, async () => {
+    await until(`all replicas reach cluster version ${level}`, HEAL_MS, async () => {
       const all = await Promise.all(this.replicas.all.map((each) => this.replicas.status(each)))
       return all.every((status) => clusterVersionOf(status) === level)
     })
@@ -181,7 +181,7 @@ class Upgrade {
   private async assertDowngradeRejected(replica: Replica): Promise<void> {
     const { replicas, draining } = this
     const { older, folder } = this.options
-    const what = `the older version is refused as ${replica.name}`
+    const what = `the older version refuses to start as ${replica.name}`
     await this.step(what, async () => {
       draining.add(replica)
       await replicas.control(replica, 'Drain', { forMs: DRAIN_MS })
@@ -191,8 +191,8 @@ class Upgrade {
       replica.tree = older
       replicas.restart(replica)
       replica.trouble = 'killed'
-      const end = await until(`${what}: it ends`, HEAL_MS, () => replica.program.ended())
-      if (end === 'exit code 0') throw new Error(`${what}: it ended as if all were well`)
+      const end = await until(`${what}: the process exits`, HEAL_MS, () => replica.program.ended())
+      if (end === 'exit code 0') throw new Error(`${what}: the process exited with code 0 instead of an error`)
       this.notes.push(`${what}, ${end}: ${logMessage(logTail(join(folder, `${replica.name}.log`), 1))}`)
       replica.tree = THIS_TREE
       replicas.restart(replica)
@@ -212,18 +212,18 @@ class Upgrade {
     if (keep || faults.length > 0) writeFileSync(join(folder, 'history.jsonl'), client.lines())
     if (faults.length > 0)
       faults.push(
-        ...replicas.all.map(({ name }) => `${name} last said: ${logTail(join(folder, `${name}.log`), 1)}`),
+        ...replicas.all.map(({ name }) => `last log line of ${name}: ${logTail(join(folder, `${name}.log`), 1)}`),
       )
     await replicas.end()
     const { checked, acknowledged } = history
-    this.notes.push(`${checked} answers checked, ${acknowledged} announces acknowledged`)
+    this.notes.push(`${checked} responses checked, ${acknowledged} announces acknowledged`)
     return faults
   }
 
   private say(row: Row): void {
     const silence = (row.silenceMs / 1000).toFixed(2)
     this.options.say(
-      `  ${row.what}: ${(row.tookMs / 1000).toFixed(1)} s, nobody answered for ${silence} s at most, ${row.unanswered} unanswered`,
+      `  ${row.what}: ${(row.tookMs / 1000).toFixed(1)} s, longest response gap ${silence} s, ${row.unanswered} requests without a response`,
     )
   }
 
@@ -250,9 +250,9 @@ class Upgrade {
     const { unanswered } = users.report()
     const row = { what, tookMs, silenceMs, worstMs, answers, unanswered }
     this.say(row)
-    if (history.faultCount > 0) throw new StepFailure(`${what}: answers were wrong`)
+    if (history.faultCount > 0) throw new StepFailure(`${what}: some responses were wrong`)
     if (unanswered > 0 && !allowUnanswered)
-      throw new StepFailure(`${what}: ${unanswered} requests were never answered`)
+      throw new StepFailure(`${what}: ${unanswered} requests never got a response`)
     this.rows.push(row)
   }
 
@@ -273,7 +273,7 @@ class Upgrade {
   private async move(replica: Replica, tree: Tree, how: 'drained' | 'killed' = 'drained'): Promise<void> {
     const { replicas, draining } = this
     const role = replica === (await this.leader()) ? 'leader' : 'follower'
-    const what = `${role} ${replica.name}, ${how}, goes on as ${this.versionOf(tree)}`
+    const what = `${role} ${replica.name} is ${how} and restarts with ${this.versionOf(tree)}`
     const act = async (): Promise<void> => {
       if (how === 'killed') await replicas.kill(replica)
       else {
@@ -293,7 +293,7 @@ class Upgrade {
   private async stop({ name, program }: Replica): Promise<void> {
     program.kill('SIGTERM')
     const end = await until(`${name} stops`, STOP_MS, () => program.ended())
-    if (end !== 'exit code 0') throw new Error(`${name}, told to stop, ended: ${end}`)
+    if (end !== 'exit code 0') throw new Error(`${name} did not shut down cleanly: ${end}`)
   }
 
   private transfer(to: Replica): Promise<void> {
@@ -307,7 +307,7 @@ class Upgrade {
     await this.step(what, async () => {
       replicas.tree = tree
       const joined = replicas.join(`n${++replicas.newcomers}`)
-      if (joined === undefined) throw new Error('no seat is free for a newcomer')
+      if (joined === undefined) throw new Error('no host is free for a new replica')
       joined.trouble = 'starting'
       await memberReady({ replicas }, joined, '')
       await this.users.check()
@@ -371,7 +371,7 @@ class Upgrade {
         const { torrents, peers } = (await trackerStats(tracker, host.address4))!
         if (torrents !== saved.torrents || peers !== saved.peers || peers === 0)
           throw new Error(
-            `${saved.peers} peers of ${saved.torrents} torrents were saved, ${peers} of ${torrents} are there`,
+            `the backup had ${saved.peers} peers in ${saved.torrents} torrents, but ${peers} in ${torrents} were restored`,
           )
       } finally {
         await tracker.program.stop()
@@ -381,7 +381,7 @@ class Upgrade {
 }
 
 /** The users' staleness bound must be longer than the lease. */
-if (BOUND_MS <= leaseOf(KEEPALIVE_MS)) throw new Error('users say something new before all know the last')
+if (BOUND_MS <= leaseOf(KEEPALIVE_MS)) throw new Error('clients announce new changes before all replicas have the previous ones')
 
 /** Returns the message of a JSON log line, or the line itself if it is not JSON. */
 function logMessage(line: string): string {

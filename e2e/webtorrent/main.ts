@@ -30,7 +30,7 @@ async function transfer(
 ) {
   const infoHash = await from.seed(salt, at)
   const got = await to.load(infoHash, by)
-  if (got !== sha256Of(salt)) throw new Error('what was loaded is not what was seeded')
+  if (got !== sha256Of(salt)) throw new Error('the downloaded file differs from the seeded one')
   return infoHash
 }
 
@@ -60,24 +60,24 @@ function steps(replicas: Replicas, packages: string, node: WebTorrentPeer, pages
   return [
     ...all,
     {
-      name: 'Node seeds, a page loads, two replicas',
+      name: 'Node.js seeds and a browser downloads, on different replicas',
       play: async () => transfer(node, [first], (await open)[1]!, [second], 3),
     },
     {
-      name: 'a page seeds, another loads, two replicas; UDP clients see them counted',
+      name: 'one browser seeds and another downloads, on different replicas; UDP scrapes count them',
       play: async () => {
         const [a, b] = await open
         const infoHash = await transfer(a!, [first, third], b!, [second], 5)
         const { address } = replicas.all[2]!.seat
         await until(
-          'two seeders by UDP',
+          'a UDP scrape counts two seeders',
           10_000,
           async () => (await scrape(address, 6969, Buffer.from(infoHash, 'hex')))?.seeders === 2,
         )
       },
     },
     {
-      name: 'the first replica is killed; they meet through the others',
+      name: 'browsers find each other through the remaining replicas after the first is killed',
       play: async () => {
         const [a, , c] = await open
         await replicas.kill(replicas.all[0]!)

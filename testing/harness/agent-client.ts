@@ -31,7 +31,7 @@ export class Remote {
     })
     socket.addEventListener('close', ({ code }) => {
       for (const { fail } of this.#waiting.values())
-        fail(new Error(`the agent ended the connection: ${code}`))
+        fail(new Error(`the agent closed the connection: ${code}`))
       this.#waiting.clear()
     })
   }
@@ -55,7 +55,7 @@ export class Remote {
 
   /** Sends a command and returns its result. Rejects with the agent's error, or if the connection closes. */
   async ask<C extends CommandWithoutId>(command: C): Promise<Result<C>> {
-    if (this.#socket.readyState !== WebSocket.OPEN) throw new Error('the agent has ended the connection')
+    if (this.#socket.readyState !== WebSocket.OPEN) throw new Error('the agent has closed the connection')
     const id = ++this.#last
     this.#socket.send(JSON.stringify({ ...command, id }))
     return new Promise((done, fail) =>

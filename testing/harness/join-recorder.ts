@@ -101,14 +101,14 @@ export class JoinRecorder {
   private async checkCounts(client: UdpClient, torrents: readonly number[]): Promise<Violation[]> {
     const infoHashes = torrents.map((torrent) => this.infoHash(torrent))
     const response = await withRetries(() => client.tryScrape(infoHashes, RESPONSE_TIMEOUT_MS))
-    if (response?.kind !== 'scrape') return [{ torrent: torrents[0]!, what: `no scrape: ${response?.kind}` }]
+    if (response?.kind !== 'scrape') return [{ torrent: torrents[0]!, what: `expected a scrape response, got ${response?.kind}` }]
     const faults: Violation[] = []
     for (const [i, torrent] of torrents.entries()) {
       const counts = response.counts[i]!
       const total = counts.seeders + counts.leechers
       const [min, max] = [this.answered[torrent]!.size, this.asked[torrent]!.size]
-      if (total < min) faults.push({ torrent, what: `counts ${total} of ${min} answered peers` })
-      if (total > max) faults.push({ torrent, what: `counts ${total} peers, only ${max} ever asked` })
+      if (total < min) faults.push({ torrent, what: `the scrape counts ${total} peers, but ${min} were acknowledged` })
+      if (total > max) faults.push({ torrent, what: `the scrape counts ${total} peers, but only ${max} announced` })
     }
     return faults
   }
@@ -135,7 +135,7 @@ export class JoinRecorder {
         return typeof got === 'object' ? got : undefined
       })
       if (response === undefined) {
-        faults.push({ torrent, what: `no answer to the peer at port ${requester}` })
+        faults.push({ torrent, what: `no response to the peer at port ${requester}` })
         continue
       }
       const shown = new Set(response.peers.map((peer) => peer.port))
@@ -144,8 +144,8 @@ export class JoinRecorder {
           faults.push({ torrent, what: `lost the peer at port ${port}` })
       for (const peer of response.peers)
         if (peer.address !== this.source || !this.asked[torrent]!.has(peer.port))
-          faults.push({ torrent, what: `names a peer nobody announced: ${peer.address}:${peer.port}` })
-      if (shown.has(requester)) faults.push({ torrent, what: 'returns the asker' })
+          faults.push({ torrent, what: `the tracker returned a peer that never announced: ${peer.address}:${peer.port}` })
+      if (shown.has(requester)) faults.push({ torrent, what: 'the tracker returned the requesting peer itself' })
     }
     return faults
   }

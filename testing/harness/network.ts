@@ -122,5 +122,5 @@ export async function dropTrafficTo(host: Host, others: readonly Host[], lost: b
   })
   child.stdin.end(`${lines.join('\n')}\n`)
   const [code] = (await once(child, 'exit')) as [number | null]
-  if (lost && code !== 0) throw new Error(`${host.name}: the way to others could not be cut`)
+  if (lost && code !== 0) throw new Error(`cannot partition ${host.name} from the other hosts`)
 }

@@ -44,7 +44,7 @@ export async function olderTree(from: string, print: (line: string) => void, clo
   const commit = commitOf(from, clone)
   const startMs = performance.now()
   const root = await cached(`tree-${commit}`, async (folder) => {
-    print(`${from} (${commit.slice(0, 12)}) is built once`)
+    print(`building ${from} (${commit.slice(0, 12)}) for the tool cache`)
     const packed = run(['git', '-C', clone, 'archive', commit], { cwd: folder })
     run(['tar', '-x'], { cwd: folder, input: packed })
     // The tree's own tools list their files with git.
@@ -82,7 +82,7 @@ export function commitOf(from: string, clone: string): string {
     errors.push(done.stderr.toString().trim().split('\n').at(-1) ?? '')
   }
   throw new Error(
-    `${from} is not in this clone, and its origin did not give it (${errors.join('; ')}).\n` +
+    `${from} is not in this clone, and fetching it from origin failed (${errors.join('; ')}).\n` +
       `Fetch it, then try again: git fetch --depth 1 origin tag ${from}`,
   )
 }

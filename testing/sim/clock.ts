@@ -169,7 +169,7 @@ export class MemberClock implements Ticker {
    * negative.
    */
   jump(ms: number): void {
-    if (ms < 0) throw new RangeError(`a monotonic clock does not go back (${ms} ms)`)
+    if (ms < 0) throw new RangeError(`a monotonic clock cannot go back (${ms} ms)`)
     this.change(ms, this.rate)
   }
 

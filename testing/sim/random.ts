@@ -51,7 +51,7 @@ export class Random {
 
   pick<T>(from: readonly T[]): T {
     const at = this.below(from.length)
-    if (at >= from.length) throw new RangeError('nothing to pick from')
+    if (at >= from.length) throw new RangeError('cannot pick from an empty list')
     return from[at] as T
   }
 

@@ -36,7 +36,7 @@ export async function startAvahi(host: Host, log: string): Promise<Avahi> {
     const done = spawnSync(enter[0]!, [...enter.slice(1), ...command], { encoding: 'utf8' })
     return done.status === 0 ? done.stdout : undefined
   }
-  await until('avahi answers', READY_MS, () => run('avahi-browse', '--all', '--terminate'))
+  await until('avahi responds', READY_MS, () => run('avahi-browse', '--all', '--terminate'))
   return {
     enter,
     browse: (type) =>

@@ -93,8 +93,8 @@ async function runPair(
     if (seeder.way === 'bep14') await publish(lan, content)
     const first = await start(seeder, true)
     const { address4 } = lan.replicas[0]!.host
-    await until(`the cluster knows ${seeder.client.name}`, SEED_MS, async () => {
-      if (first.ended() !== undefined) throw new Error(`${seeder.client.name} ended: ${first.ended()}`)
+    await until(`${seeder.client.name} has announced to the cluster`, SEED_MS, async () => {
+      if (first.ended() !== undefined) throw new Error(`${seeder.client.name} exited: ${first.ended()}`)
       const counts = await scrape(address4, 6969, content.infoHash)
       // BEP 14 does not carry completion state, so such a seeder is counted as a leecher.
       const count = seeder.way === 'bep14' ? counts?.leechers : counts?.seeders

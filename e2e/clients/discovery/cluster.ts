@@ -100,7 +100,7 @@ export function startLanCluster(
       replica.sidecar = sidecar(replica.name, replica.host)
     },
     follower: () =>
-      until('a replica follows', READY_MS, async () => {
+      until('a replica becomes a follower', READY_MS, async () => {
         const roles = await Promise.all(
           replicas.map(({ tracker, host }) => trackerStats(tracker, host.address4)),
         )

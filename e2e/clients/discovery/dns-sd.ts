@@ -40,18 +40,18 @@ export async function testDnsSd(lan: LanCluster, host: Host, folder: string): Pr
   // Stop a follower's sidecar, because concurrent tests depend on the leader's.
   const follower = await lan.follower()
   const publisher = startProgram(
-    [...avahi.enter, 'avahi-publish', '--service', 'Somebody else', TRACKER, '1234', 'path=/announce'],
+    [...avahi.enter, 'avahi-publish', '--service', 'Another service', TRACKER, '1234', 'path=/announce'],
     { log: join(folder, 'avahi-publish.log') },
   )
   try {
     await waitForReplicas(all)
     await until(
-      'avahi beside a sidecar finds both, too',
+      'avahi on the same host as a sidecar also finds both replicas',
       FOUND_MS,
       () => seen(SKEP, beside).join() === all.join(),
     )
     // Use only the mDNS group, as on a switch that filters other multicast groups.
-    const found = await until('skep discover finds both by DNS-SD', FOUND_MS, () => {
+    const found = await until('skep discover finds both replicas by DNS-SD', FOUND_MS, () => {
       const flags = ['--interface', 'eth0', '--json', '--group', '239.255.255.1:9', '--group6', 'off']
       const [command, ...args] = skep(host, 'discover', ...flags)
       const { stdout } = spawnSync(command!, args, { encoding: 'utf8', env: environment() })
@@ -60,7 +60,7 @@ export async function testDnsSd(lan: LanCluster, host: Host, folder: string): Pr
     })
     assert.deepEqual(
       found.map(({ members }) => members),
-      [all, ['Somebody else']],
+      [all, ['Another service']],
     )
     assert.equal(found[1]!.announceList[0]![0], `udp://${host.address4}:1234/announce`)
     await follower.sidecar.stop()

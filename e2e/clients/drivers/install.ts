@@ -12,7 +12,7 @@ export async function installClients(print: (line: string) => void): Promise<voi
       .then((folder) => {
         process.env[LIBTORRENT] = folder
       })
-      .catch((error: Error) => print(`libtorrent ${LIBTORRENT_VERSION} could not be had: ${error.message}`))
+      .catch((error: Error) => print(`cannot install libtorrent ${LIBTORRENT_VERSION}: ${error.message}`))
   installPackages(
     detectClients().missing.flatMap(({ client }) => client.debian ?? []),
     print,
@@ -31,5 +31,5 @@ export function installPackages(packages: readonly string[], print: (line: strin
     env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
     encoding: 'utf8',
   })
-  if (done.status !== 0) print(`apt-get could not install them: ${done.stderr.trim().split('\n').at(-1)}`)
+  if (done.status !== 0) print(`apt-get could not install the clients: ${done.stderr.trim().split('\n').at(-1)}`)
 }

@@ -126,7 +126,7 @@ export async function runPair(
   try {
     const seeder = start(run.seeder, 'seeder')
     await until(`${run.seeder.name} announces itself as a seeder`, SEED_MS, async () => {
-      if (seeder.ended() !== undefined) throw new Error(`${run.seeder.name} ended: ${seeder.ended()}`)
+      if (seeder.ended() !== undefined) throw new Error(`${run.seeder.name} exited: ${seeder.ended()}`)
       const counts = await scrape('127.0.0.1', UDP_PORT, content.infoHash)
       return counts !== undefined && counts.seeders > 0
     })
@@ -136,7 +136,7 @@ export async function runPair(
       if (there !== undefined || leecher.ended() === undefined) return there
       // Some clients exit on completion, so the file may have been finished since the last check.
       if ((await hasContent(join(to, name), content)) === true) return true
-      throw new Error(`${run.leecher.name} ended: ${leecher.ended()}`)
+      throw new Error(`${run.leecher.name} exited: ${leecher.ended()}`)
     })
     return (performance.now() - begin) / 1000
   } catch (error) {

@@ -71,7 +71,7 @@ const transmission: Client = {
   // It uses UDP over IPv6 only for a host name without an IPv4 address, and from a source address in
   // 2000::/3.
   lacks: {},
-  deaf: { udp6: 'version 3.00 takes no IPv6 peers from a UDP answer (findings/)' },
+  deaf: { udp6: 'version 3.00 ignores IPv6 peers in UDP responses (findings/)' },
   needsHost: true,
   command: ({ torrent, content, home, port }) => {
     mkdirSync(home, { recursive: true })
@@ -124,7 +124,7 @@ const rtorrent: Client = {
   debian: 'rtorrent',
   program: 'rtorrent',
   lacks: {},
-  deaf: { udp6: 'version 0.9.8 was never seen to take IPv6 peers from a UDP answer' },
+  deaf: { udp6: 'version 0.9.8 was never seen to use IPv6 peers from a UDP response' },
   needsHost: false,
   command: ({ torrent, content, home, port, seeding }) => {
     mkdirSync(home, { recursive: true })
@@ -167,8 +167,8 @@ export const CLIENTS: readonly Client[] = [aria2, transmission, rtorrent, qbitto
 /** Returns the installed clients, and the missing ones with the reason. */
 export function detectClients(): { here: Client[]; missing: { client: Client; why: string }[] } {
   const why = (client: Client): string | undefined => {
-    if (!hasProgram(client.program)) return `no ${client.program} here`
-    if (client === libtorrent && !process.env[LIBTORRENT]) return 'PyPI did not give it'
+    if (!hasProgram(client.program)) return `${client.program} is not installed`
+    if (client === libtorrent && !process.env[LIBTORRENT]) return 'it could not be installed from PyPI'
     return undefined
   }
   const absent = CLIENTS.flatMap((client) => {

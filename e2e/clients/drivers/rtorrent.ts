@@ -14,7 +14,7 @@ async function call(instance: ClientInstance, method: string, ...parameters: str
   const body = `<?xml version="1.0"?><methodCall><methodName>${method}</methodName><params>${values.join('')}</params></methodCall>`
   const headers = `CONTENT_LENGTH\0${Buffer.byteLength(body)}\0SCGI\x001\0`
   const socket = connect(instance.askPort, instance.host.address4)
-  socket.setTimeout(REQUEST_TIMEOUT_MS, () => socket.destroy(new Error(`rtorrent ${method}: no answer`)))
+  socket.setTimeout(REQUEST_TIMEOUT_MS, () => socket.destroy(new Error(`rtorrent ${method}: no response`)))
   socket.write(`${headers.length}:${headers},${body}`)
   const pieces: Buffer[] = []
   socket.on('data', (piece: Buffer) => pieces.push(piece))

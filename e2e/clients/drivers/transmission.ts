@@ -73,7 +73,7 @@ export const transmission: ClientDriver = {
     return transmissionCommand('-g', home, '-w', content, '-p', String(port), '-M', decoy(home))
   },
   async begin(instance) {
-    await until('transmission can be asked', START_TIMEOUT_MS, () =>
+    await until("Transmission's RPC port responds", START_TIMEOUT_MS, () =>
       rpc(instance, 'torrent-get', { fields: ['status'] }).then(
         // Until the placeholder torrent has started, transmission-cli may still exit and be restarted.
         ({ torrents }) => (torrents as { status: number }[])[0]?.status === DOWNLOADING,

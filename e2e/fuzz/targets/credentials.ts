@@ -66,7 +66,7 @@ export function credentialTargets(): FuzzTarget[] {
       shown.parseUrlData(bytes, bytes.length, ANNOUNCE, 0, ANNOUNCE.length)
       const text = Buffer.from(bytes).toString('latin1')
       const good = [...passkeys, byUdp.slice('/announce?'.length)].some((each) => text.includes(each))
-      if (admits() && !good) throw new Error('let in without a passkey')
+      if (admits() && !good) throw new Error('a request without a valid passkey was accepted')
     }),
     target('signed queries', (random, keep) => {
       const nonce = String(random.word()).padStart(16, 'n')
@@ -74,7 +74,7 @@ export function credentialTargets(): FuzzTarget[] {
       const text = mutateText(random, signed, MAX_URL_LENGTH)
       keep(text)
       shown.parseSignedQuery('/announce', text, 0, text.length)
-      if (admits() && text !== signed) throw new Error('let in by a signature of something else')
+      if (admits() && text !== signed) throw new Error('a request was accepted with the signature of another request')
     }),
     target('authorization headers', (random, keep) => {
       const right = `Bearer ${TOKEN}`
@@ -82,7 +82,7 @@ export function credentialTargets(): FuzzTarget[] {
       keep(text)
       const given = parseBearerToken(text)
       if (given !== null && given !== TOKEN && tokens.authenticate(given) !== null)
-        throw new Error('let in by another token')
+        throw new Error('a wrong token was accepted')
     }),
     target('client keys', (random, keep) => {
       const line = clientKeyLine(key)
@@ -90,7 +90,7 @@ export function credentialTargets(): FuzzTarget[] {
       keep(text)
       const read = readClientKey(text)
       if (read !== null && readClientKey(clientKeyLine(read))?.number !== read.number)
-        throw new Error('a key that is another one when it is written again')
+        throw new Error('the client key changes in a parse and format round trip')
     }),
   ]
 }

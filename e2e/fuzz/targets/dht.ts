@@ -59,7 +59,7 @@ const messages = (): FuzzTarget => {
     const read = decodeDht(bytes)
     if (read?.kind !== 'query') return
     const again = decodeDht(encodeQuery(read.transaction, read.id, read.query, read.readOnly))
-    if (!isDeepStrictEqual(again, read)) throw new Error('another one when it is written again')
+    if (!isDeepStrictEqual(again, read)) throw new Error('the message changes in a decode and encode round trip')
   })
 }
 
@@ -70,7 +70,7 @@ function node(): FuzzTarget {
   const send = (bytes: Uint8Array, to: Endpoint): void => {
     if (bytes.length > MAX_DHT_DATAGRAM_BYTES) throw new Error(`a datagram of ${bytes.length} bytes`)
     const decoded = decode(bytes)
-    if (!decoded.ok || !(decoded.value instanceof Map)) throw new Error('it sends what nobody can read')
+    if (!decoded.ok || !(decoded.value instanceof Map)) throw new Error('the node sent a message that cannot be decoded')
     if (decoded.value.has('q'))
       sent = [...sent.slice(-50), { transaction: decoded.value.get('t') as Uint8Array, to }]
   }

@@ -48,13 +48,13 @@ responder.advertise(
 )
 
 export const localTargets = (): FuzzTarget[] => [
-  target('messages of BEP 14', (random: Random, keep) => {
+  target('LSD messages (BEP 14)', (random: Random, keep) => {
     const bytes = mutateBytes(random, random.pick(ANNOUNCES), MAX_LSD_BYTES + 9)
     keep(bytes)
     const read = decodeLocalAnnounce(bytes)
-    if (read !== null && (read.infoHashes.length === 0 || read.port === 0)) throw new Error('says nothing')
+    if (read !== null && (read.infoHashes.length === 0 || read.port === 0)) throw new Error('the decoded message is empty')
   }),
-  target('messages of multicast DNS', (random, keep) => {
+  target('multicast DNS messages', (random, keep) => {
     const bytes = mutateBytes(random, random.pick([ENCODED, QUESTION]), 9100)
     keep(bytes)
     const message = decodeDns(bytes)

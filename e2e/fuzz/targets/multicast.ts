@@ -32,19 +32,19 @@ const NULL_KEY: SealingKey = {
 }
 
 export const lanTargets = (): FuzzTarget[] => [
-  target('answers with trackers', (random: Random, keep) => {
+  target('discovery responses', (random: Random, keep) => {
     const bytes = mutateBytes(random, encodeDiscovered(random.word(), FOUND), DISCOVERY_QUERY_BYTES + 99)
     keep(bytes)
     const read = decodeDiscovered(bytes)
-    if (read !== null && !/^[\x20-\x7e]*$/.test(JSON.stringify(read))) throw new Error('no plain text')
+    if (read !== null && !/^[\x20-\x7e]*$/.test(JSON.stringify(read))) throw new Error('the decoded text contains control characters')
   }),
-  target('words of sidecars', (random, keep) => {
+  target('sidecar messages', (random, keep) => {
     const good = encodeNeighbor(CLUSTER, NULL_KEY, NEIGHBOUR_MESSAGE)
     const bytes = random.below(8) === 0 ? randomBytes(random, 200) : mutateBytes(random, good, 1500)
     keep(bytes)
     const decoded = decodeNeighbor(bytes, CLUSTER, [NULL_KEY])
     if (decoded.kind !== 'message') return
     const again = decodeNeighbor(encodeNeighbor(CLUSTER, NULL_KEY, decoded.message), CLUSTER, [NULL_KEY])
-    if (again.kind !== 'message') throw new Error('taken, and cannot be said again')
+    if (again.kind !== 'message') throw new Error('the message was accepted but cannot be encoded again')
   }),
 ]

@@ -26,7 +26,7 @@ export function pairingTargets(): FuzzTarget[] {
       const text = mutateText(random, JSON.stringify(good), MAX_TEXT_LENGTH)
       keep(text)
       const read = readPairingRequest(text)
-      if (read !== null && /\p{C}/u.test(read.name)) throw new Error('a name that a terminal obeys')
+      if (read !== null && /\p{C}/u.test(read.name)) throw new Error('the device name contains terminal control characters')
     }),
     target('pairing codes', (random, keep) => {
       const pairing = new Pairing()
@@ -35,9 +35,9 @@ export function pairingTargets(): FuzzTarget[] {
       keep(text)
       const paired = typeof pairing.redeem(text, 0) !== 'string'
       if (paired !== (readPairingCode(text) === right))
-        throw new Error(`${right} was ${paired ? '' : 'not '}met`)
+        throw new Error(`the pairing code ${right} was wrongly ${paired ? 'accepted' : 'rejected'}`)
     }),
-    target('commands of the control port', (random, keep) => {
+    target('control commands', (random, keep) => {
       const text = mutateText(
         random,
         JSON.stringify(COMMANDS[random.below(COMMANDS.length)]),
@@ -46,7 +46,7 @@ export function pairingTargets(): FuzzTarget[] {
       keep(text)
       readCommand(text)
     }),
-    target('lists of devices', (random, keep) => {
+    target('device lists', (random, keep) => {
       const text = mutateText(random, JSON.stringify([DEVICE, DEVICE]), MAX_TEXT_LENGTH)
       keep(text)
       try {

@@ -125,7 +125,7 @@ function proxied(random: Random): Uint8Array {
 
 export const headerTarget = (): FuzzTarget => {
   const header = new ProxyHeader()
-  return target('headers of proxies', (random, keep) => {
+  return target('proxy headers', (random, keep) => {
     const bytes = mutateBytes(random, proxied(random), MAX_DATAGRAM_BYTES)
     keep(bytes)
     const length = header.read(bytes, 0, bytes.length)
@@ -221,7 +221,7 @@ export function parserTargets(): FuzzTarget[] {
       keep(bytes)
       decodeRequest(bytes)
     }),
-    target('BEP 15 answers', (random, keep) => {
+    target('BEP 15 responses', (random, keep) => {
       const bytes = mutateBytes(random, encodeUdpResponse(responses[random.below(4)]!, 4), MAX_DATAGRAM_BYTES)
       keep(bytes)
       decodeUdpResponse(bytes, random.below(2) === 0 ? 4 : 6)

@@ -187,7 +187,7 @@ export const peerTargets = (): FuzzTarget[] => [
     const stream = random.below(4) === 0 ? whole : mutateBytes(random, whole, MAX_STREAM_BYTES)
     keep(stream)
     const [once, cut] = [heard(stream, Number.MAX_SAFE_INTEGER, random), heard(stream, 40, random)]
-    if (once !== cut) throw new Error(`at once:\n${once}\nin pieces:\n${cut}`)
+    if (once !== cut) throw new Error(`parsed in one chunk:\n${once}\nparsed in several chunks:\n${cut}`)
   }),
   target('peers: handshakes and extensions', (random, keep) => {
     const bytes = mutateBytes(

@@ -63,7 +63,7 @@ export function restoreChunkTarget(): FuzzTarget {
       ])
     return words
   }
-  return target('sheets of a restore', (random, keep) => {
+  return target('restore chunks', (random, keep) => {
     const chunk = mutate(random)
     keep(new Uint8Array(chunk.buffer, 0, chunk.length * 4))
     if (new RestoreChunkValidator().validate(chunk) !== null) return
@@ -72,7 +72,7 @@ export function restoreChunkTarget(): FuzzTarget {
     const reader = new RestoreChunkValidator()
     for (const own of restoreChunksOf(store)) {
       const error = reader.validate(own)
-      if (error !== null) throw new Error(`the table writes what it would not read: ${error}`)
+      if (error !== null) throw new Error(`the table exports a chunk that it rejects on import: ${error}`)
     }
   })
 }

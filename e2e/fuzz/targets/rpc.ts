@@ -88,7 +88,7 @@ export function callTargets(): FuzzTarget[] {
     }
   }
   return [
-    target('bodies of HTTP/1.1', (random, keep) => {
+    target('HTTP/1.1 bodies', (random, keep) => {
       const text = mutateText(random, request(random), MAX_TEXT_LENGTH)
       keep(text)
       const exchange = new Http1Exchange((_bytes, done) => done())
@@ -99,7 +99,7 @@ export function callTargets(): FuzzTarget[] {
       if (end > text.length || end < headEnd) throw new Error(`the next request is at ${end}`)
       if (bodyBytes > Math.min(MAX_CALL_BYTES, end - headEnd)) throw new Error(`${bodyBytes} bytes of body`)
     }),
-    target('messages of calls, JSON', (random, keep) => {
+    target('RPC messages, JSON', (random, keep) => {
       const text = mutateText(
         random,
         random.below(2) === 0 ? announceJson(random) : otherRequestJson(random),
@@ -108,7 +108,7 @@ export function callTargets(): FuzzTarget[] {
       keep(text)
       validateAll((schema) => fromJsonString(schema, text, { ignoreUnknownFields: false }))
     }),
-    target('messages of calls, binary', (random, keep) => {
+    target('RPC messages, binary', (random, keep) => {
       const good = { infoHash: new Uint8Array(20), peerId: new Uint8Array(20), port: random.below(70_000) }
       const publication = { ...good, name: NAMES[random.below(3)]!, sizeBytes: 5n }
       const binary =
@@ -119,7 +119,7 @@ export function callTargets(): FuzzTarget[] {
       keep(bytes)
       validateAll((schema) => fromBinary(schema, bytes))
     }),
-    target('tokens of pages', (random, keep) => {
+    target('page tokens', (random, keep) => {
       const first = pages.page(ALL, 1, '', rowText).next
       const plain = mutateText(random, Buffer.from(first, 'base64url').toString(), MAX_TEXT_LENGTH)
       const token =

@@ -74,7 +74,7 @@ export const torrentTargets = (): FuzzTarget[] => {
       if (!read.ok) return
       const written = magnetLink(read.magnet)
       const again = readMagnet(written)
-      if (!again.ok || magnetLink(again.magnet) !== written) throw new Error(`another link: ${written}`)
+      if (!again.ok || magnetLink(again.magnet) !== written) throw new Error(`the link changes in a parse and format round trip: ${written}`)
     }),
     target('resume data', (random, keep) => {
       const bytes = Buffer.from(mutateBytes(random, RESUME, MAX_RESUME_BYTES))
@@ -83,9 +83,9 @@ export const torrentTargets = (): FuzzTarget[] => {
       keep(bytes)
       const read = readResume(CONTENTS, bytes)
       if (read !== null && readResume(CONTENTS, writeResume(CONTENTS, read)) === null)
-        throw new Error('what was believed cannot be kept')
+        throw new Error('the accepted resume data cannot be saved again')
     }),
-    target('hashes of version 2', (random, keep) => {
+    target('v2 hash messages', (random, keep) => {
       if (fixture === null) {
         const { contents, layers } = torrent(random)
         const roots = contents.files.map(({ piecesRoot }) => piecesRoot!)
@@ -109,7 +109,7 @@ export const torrentTargets = (): FuzzTarget[] => {
             }
       const response = knows.hashesFor(request)
       if (response !== null && verifyProof(request, response, hash) === null)
-        throw new Error('a wrong answer')
+        throw new Error('a wrong hash response was accepted')
       const good = encodeHashes(request, response ?? new Uint8Array())
       const bytes = random.below(4) === 0 ? good : mutateBytes(random, good, good.length + 64)
       keep(bytes)
@@ -120,7 +120,7 @@ export const torrentTargets = (): FuzzTarget[] => {
       for (let piece = 0; piece < (large ? contents.piecesCount : PIECES[0]); piece++) {
         const [accepted, actual] = [requester.get(piece), knows.get(piece)!]
         if (accepted !== null && Buffer.compare(accepted.root, actual.root) !== 0)
-          throw new Error(`a wrong hash of piece ${piece} was believed`)
+          throw new Error(`a wrong hash of piece ${piece} was accepted`)
       }
     }),
   ]

@@ -61,7 +61,7 @@ const NO_HOST_STATE = { isSameTracker: () => false, isUnresponsive: () => false 
 const MIN_INTERVAL_MS = 10_000
 
 export const TRACKER_TARGETS: readonly FuzzTarget[] = [
-  target('trackers: answers by HTTP', (random: Random, keep) => {
+  target('trackers: HTTP responses', (random: Random, keep) => {
     let bytes: Uint8Array = random.pick(REPLIES)
     if (random.chance(0.5)) bytes = mutateBytes(random, bytes, MAX_BYTES)
     else {
@@ -85,7 +85,7 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
     }
     const reply = httpReply({ status, retryAfterSeconds, bytes, address: '192.0.2.1' }, listening)
     const text = reply.kind === 'success' ? reply.warning : reply.reason
-    if (/[\p{Cc}\p{Cf}]/u.test(text) || text.length > 400) throw new Error(`shown to people: ${text}`)
+    if (/[\p{Cc}\p{Cf}]/u.test(text) || text.length > 400) throw new Error(`unsafe text would be shown to the user: ${text}`)
     const tiers = new Tiers(false, () => random.unit(), NO_HOST_STATE)
     tiers.set([['a']], () => null)
     const [request] = tiers.takeDue(0, TRANSFER_STATS)
@@ -93,15 +93,15 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
     tiers.recordReply(request!, reply, 1, TRANSFER_STATS)
     const nextMs = tiers.nextMs(1, TRANSFER_STATS)
     if (!(nextMs >= MIN_INTERVAL_MS))
-      throw new Error(`asked again after ${nextMs} ms by ${JSON.stringify(reply)}`)
+      throw new Error(`the next announce is scheduled after ${nextMs} ms for the response ${JSON.stringify(reply)}`)
   }),
-  target('trackers: personal URLs and records of hosts', (random, keep) => {
+  target('trackers: personal announce URLs and DNS records', (random, keep) => {
     const url = mutateText(random, random.pick(URLS), MAX_BYTES)
     const record = mutateText(random, RECORD, MAX_BYTES)
     keep(`${url} ${record}`)
     const open = publicUrl(url)
     if (skepPasskeyOf(open) !== null || publicUrl(open) !== open)
-      throw new Error(`a secret is left in ${open}`)
+      throw new Error(`a secret is left in the redacted URL ${open}`)
     for (const to of applyTrackerRecord(url, readTrackerRecord([record])))
       if (to !== url && (hostPortOf(to) === null || (/^https:/i.test(url) && !to.startsWith('https:'))))
         throw new Error(`leads to ${to}`)
@@ -148,6 +148,6 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
       }
       if (outcomes.length > 0 && received.length === 0) break
     }
-    if (outcomes.length !== 1) throw new Error(`${outcomes.length} ends of a request`)
+    if (outcomes.length !== 1) throw new Error(`one request completed ${outcomes.length} times`)
   }),
 ]

@@ -73,7 +73,7 @@ export function webTarget(): FuzzTarget {
   })
   const clients = Array.from({ length: 8 }, () => new FakeClient())
   let nowMs = 0
-  return target('browsers’ messages and relays', (random, keep) => {
+  return target('WebTorrent messages and relayed messages', (random, keep) => {
     const client = clients[random.below(clients.length)]!
     nowMs += 10
     if (random.below(8) === 0) {

@@ -45,7 +45,7 @@ async function main(): Promise<void> {
     const query = `info_hash=${escaped(random())}&peer_id=${escaped(random())}&port=6881&left=1&compact=1`
     try {
       const request = get({ host, port: values.port, path: `${values.path}?${query}`, agent })
-      request.setTimeout(TIMEOUT_MS, () => request.destroy(new Error('no answer')))
+      request.setTimeout(TIMEOUT_MS, () => request.destroy(new Error('no response')))
       const [response] = await once(request, 'response')
       if (fresh)
         report.shown[host] = (response.socket as TLSSocket).getPeerX509Certificate()?.fingerprint256 ?? ''

@@ -156,7 +156,7 @@ function senderTo(socket: string) {
           })
         },
       )
-      outgoing.on('timeout', () => outgoing.destroy(new Error(`${method} ${path}: no answer`)))
+      outgoing.on('timeout', () => outgoing.destroy(new Error(`${method} ${path}: no response`)))
       outgoing.on('error', failed)
       outgoing.end(body === undefined ? undefined : JSON.stringify(body))
     })

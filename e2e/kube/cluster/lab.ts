@@ -99,9 +99,9 @@ export async function startLab(
 
 const HELP = `node e2e/kube/cluster/lab.ts up [--nodes 3] [--state FOLDER] | down [--state FOLDER] | image [--state FOLDER]
 
-  up     a cluster for work by hand, with the image of this checkout as localhost/skep:dev
-  image  the image once more, after a change
-  down   everything away`
+  up     Start a cluster for manual tests, with the image of this checkout as localhost/skep:dev.
+  image  Rebuild and load the image after a change.
+  down   Stop the cluster and delete its state.`
 
 async function main(): Promise<number> {
   const { values, positionals } = parseArgs({
@@ -119,7 +119,7 @@ async function main(): Promise<number> {
   const say = (line: string): void => void process.stdout.write(`${line}\n`)
   const built = await buildServers(say)
   if (built.kind === 'missing') {
-    say(`not here: ${built.reason}`)
+    say(`cannot run the test cluster: ${built.reason}`)
     return 1
   }
   const lab =

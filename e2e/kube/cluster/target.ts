@@ -122,7 +122,7 @@ async function openExternal(options: TargetOptions): Promise<Target | { missing:
   if (images === undefined)
     return {
       missing:
-        'a cluster of your own needs --image REPOSITORY:TAG that it can pull (kind gets one by itself)',
+        'an external cluster needs --image REPOSITORY:TAG with an image that it can pull (kind does not)',
     }
   const api = await openApi([], env)
   return {
@@ -194,7 +194,7 @@ async function buildAndLoadImages(
   await each(tree.version, async (output, name) => {
     const pack = ['npm', '--prefix', tree.root, 'run', 'image', '--', '--output', output, '--name', name]
     const done = await runProgram(pack, { env: process.env, timeoutMs: IMPORT_MS })
-    if (done.code !== 0) throw new Error(`the image of ${from}: ${done.err.trim() || done.out.trim()}`)
+    if (done.code !== 0) throw new Error(`cannot build the image of ${from}: ${done.err.trim() || done.out.trim()}`)
   })
   return { ...images, older: { tag: tree.version, chart: join(tree.root, 'charts/skep') } }
 }

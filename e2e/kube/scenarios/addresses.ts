@@ -60,7 +60,7 @@ const checkServiceTarget = async (
   const target = (await ownService(world, ordinal)).selector['statefulset.kubernetes.io/pod-name']
   return (target === `${CLUSTER}-${ordinal}`) === expectOwnPod
     ? undefined
-    : `${CLUSTER}-udp-${ordinal} leads to ${target}`
+    : `Service ${CLUSTER}-udp-${ordinal} selects ${target}`
 }
 
 /**
@@ -79,17 +79,17 @@ async function powerOffReplica(world: ScenarioContext, pod: string): Promise<voi
     // A Service change takes a moment to reach every node.
     await sleep(SETTLE_MS)
     const silenceMs = await client.stop()
-    silence = `a UDP client that knows only ${pod}'s address: silence ${silenceMs} ms, then answered again`
+    silence = `a UDP client that knows only ${pod}'s address got responses again after ${silenceMs} ms`
   }
   const begin = performance.now()
   let noticed = ''
   await measureEvent(
     world,
-    `power cut, the leader ${pod} with its own address`,
+    `power failure of the leader ${pod}, which has its own Service`,
     () => lab.act('kill', node),
     async () => {
-      await waitFor('another replica in its place', 60, () => checkServiceTarget(world, ordinal, false))
-      noticed = `turned after ${((performance.now() - begin) / 1000).toFixed(1)} s`
+      await waitFor('the Service fails over to another replica', 60, () => checkServiceTarget(world, ordinal, false))
+      noticed = `the Service failed over after ${((performance.now() - begin) / 1000).toFixed(1)} s`
       await waitFor(`${node} not ready`, 60, () => nodeReady(world, node, false))
       await finish(away)
     },
@@ -98,11 +98,11 @@ async function powerOffReplica(world: ScenarioContext, pod: string): Promise<voi
   const back = await startPinnedClient(lab, clusterIP)
   await measureEvent(
     world,
-    `${node} is back, the address leads home`,
+    `${node} recovers, and the Service fails back`,
     async () => {},
     async () => {
       await waitFor(`${node} ready`, 60, () => nodeReady(world, node, true))
-      await waitFor('the address at home', 120, () => checkServiceTarget(world, ordinal, true))
+      await waitFor('the Service selects its own replica again', 120, () => checkServiceTarget(world, ordinal, true))
       await waitUntilHealthy(world, 3, 120)
       await finish(back)
     },
@@ -112,13 +112,13 @@ async function powerOffReplica(world: ScenarioContext, pod: string): Promise<voi
 
 export const addresses: Scenario = {
   name: 'addresses',
-  what: "each replica has its own address; the leader's node loses its power, and another one answers there",
+  what: "each replica has its own Service, which fails over when the leader's node loses power",
   usual: false,
   lab: true,
   minutes: 8,
   async run(world) {
     await setSpec(world, { services: { perReplica: { enabled: true } } })
-    await waitFor('a Service for each replica, at home', 30, async () => {
+    await waitFor('each replica has a Service that selects it', 30, async () => {
       for (const ordinal of ['0', '1', '2']) {
         const away = await checkServiceTarget(world, ordinal, true)
         if (away !== undefined) return away
@@ -127,9 +127,9 @@ export const addresses: Scenario = {
     })
     await powerOffReplica(world, await leaderOf(world))
     await setSpec(world, { services: { perReplica: { enabled: false } } })
-    await waitFor('their Services gone', 60, async () => {
+    await waitFor('the per-replica Services are deleted', 60, async () => {
       const left = await world.target.api.list('services', NAMESPACE, 'skep.dev/part=own-udp')
-      return left.length === 0 ? undefined : `${left.length} are left`
+      return left.length === 0 ? undefined : `${left.length} Services are left`
     })
   },
 }

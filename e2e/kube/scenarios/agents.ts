@@ -83,20 +83,20 @@ async function enableTlsAndSigning(world: ScenarioContext, torrent: string): Pro
     'cluster.passkeys': 'optional',
     'agents.clientKeySecret': KEY,
   })
-  await waitFor('an announce by https', 240, async () => {
+  await waitFor('an agent announces over HTTPS', 240, async () => {
     const { trackers } = await agent<{ trackers: TrackerRow[] }>(world, PODS[1], 'show', torrent)
     const working = trackers.find(({ url, state }) => url.startsWith('https:') && state === 'working')
     return working === undefined ? JSON.stringify(trackers) : undefined
   })
-  await waitFor('a signature that counts', 60, async () => {
+  await waitFor('the tracker accepts a signed announce', 60, async () => {
     const [one] = await ctl<{ seenSecondsAgo: number | null }[]>(world, 'keys')
-    return one?.seenSecondsAgo == null ? 'the key has signed nothing' : undefined
+    return one?.seenSecondsAgo == null ? 'the client key has not been used' : undefined
   })
 }
 
 export const agents: Scenario = {
   name: 'agents',
-  what: 'peer agents find the trackers by their Service: one seeds what is on its volume, another downloads it',
+  what: 'agents find the tracker through its Service: one seeds a file from its volume, and another downloads it',
   usual: false,
   minutes: 12,
   async run(world) {
@@ -109,15 +109,15 @@ export const agents: Scenario = {
     await agent(world, second, 'add', infoHash)
     await seeds(world, second)
     const wanted = await fileHash(world, first)
-    if ((await fileHash(world, second)) !== wanted) throw new Error('what arrived is not what was published')
+    if ((await fileHash(world, second)) !== wanted) throw new Error('the downloaded file differs from the published one')
     await world.target.kubectl(['-n', NAMESPACE, 'delete', 'pod', first, '--wait=true'])
     await ready(world)
     await seeds(world, first)
-    if ((await fileHash(world, first)) !== wanted) throw new Error('the volume of a new pod has other bytes')
-    world.say(`  ${BYTES >> 20} MiB from pod to pod by its info-hash, seeded again by the pod that followed`)
+    if ((await fileHash(world, first)) !== wanted) throw new Error('the file differs after the pod was recreated')
+    world.say(`  ${BYTES >> 20} MiB transferred between pods by info-hash, and seeded again after the pod was recreated`)
     if (world.target.lab === undefined) return
     await enableTlsAndSigning(world, infoHash)
-    world.say('  the same agents announce by https, and sign with a client key')
+    world.say('  the same agents announce over HTTPS and sign with a client key')
     const { code } = await agent<{ code: string }>(world, second, 'pair')
     world.say(
       `  a browser that is paired through the cluster sees ${await browse(world, '/agents', 'Code', code, 'film')}`,

@@ -58,7 +58,7 @@ const waitForFlag = (world: ScenarioContext, flag: string, wanted: boolean): Pro
       const [container] = (pod.spec?.containers ?? []) as { args: string[] }[]
       return container?.args.some((arg) => arg.startsWith(flag)) !== wanted
     })
-    return other === undefined ? await unhealthyReason(world, 3) : `not so in ${other.metadata.name}`
+    return other === undefined ? await unhealthyReason(world, 3) : `pod ${other.metadata.name} has not been updated`
   })
 
 type HttpsUsers = { report(): Promise<HttpsReport>; stop(): void }
@@ -94,11 +94,11 @@ async function rotateWithoutErrors(
   const before = await users.report()
   const row = await measureEvent(world, what, act, until, async () => {
     const { answered, failed } = await users.report()
-    return `${answered - before.answered} announces by HTTPS, ${failed - before.failed} failed`
+    return `${answered - before.answered} HTTPS announces, ${failed - before.failed} failed`
   })
   const { failed, fault } = await users.report()
-  if (failed > 0) throw new Error(`${what}: ${failed} announces by HTTPS failed: ${fault}`)
-  if (row.unanswered > 0) throw new Error(`${what}: ${row.unanswered} announces by UDP went unanswered`)
+  if (failed > 0) throw new Error(`${what}: ${failed} HTTPS announces failed: ${fault}`)
+  if (row.unanswered > 0) throw new Error(`${what}: ${row.unanswered} UDP announces got no response`)
 }
 
 /** Marks the certificates as due for renewal, which makes the operator renew them. */
@@ -109,13 +109,13 @@ const makeDue = async (world: ScenarioContext): Promise<void> => {
 }
 
 const waitForNewCertificate = (world: ScenarioContext, users: HttpsUsers, before: string): Promise<void> =>
-  waitFor('the new certificate shown by all', MOUNTED_S, async () => {
+  waitFor('all replicas present the new certificate', MOUNTED_S, async () => {
     const now = await secretOf(world, `${CLUSTER}-tls`, 'tls.crt')
-    if (now === before) return 'the Secret holds the old one'
+    if (now === before) return 'the Secret still holds the old certificate'
     const { fingerprint256 } = new X509Certificate(now)
     const { shown } = await users.report()
     const stale = Object.keys(shown).filter((host) => shown[host] !== fingerprint256)
-    return stale.length === 0 ? undefined : `${stale.join(', ')} still show the old one`
+    return stale.length === 0 ? undefined : `${stale.join(', ')} still present the old certificate`
   })
 
 /** Returns true if the leader responds to an HTTP announce sent from `address` on external host 1. */
@@ -130,7 +130,7 @@ async function answered(world: ScenarioContext, address: string): Promise<boolea
 
 export const denied: Scenario = {
   name: 'denied',
-  what: 'spec.denyNetworks: an address there gets no answer, its neighbour does; until it is taken back',
+  what: 'spec.denyNetworks blocks a listed address but not its neighbor, until the entry is removed',
   usual: true,
   lab: true,
   minutes: 2,
@@ -138,8 +138,8 @@ export const denied: Scenario = {
     const [neighbour, address] = world.target.lab!.outsideAddresses as [string, string]
     const want = (wanted: boolean): Promise<void> =>
       waitFor(`${address} ${wanted ? '' : 'not '}answered`, 30, async () => {
-        if (!(await answered(world, neighbour))) return `${neighbour} is not answered`
-        return (await answered(world, address)) === wanted ? undefined : 'it is not so yet'
+        if (!(await answered(world, neighbour))) return `${neighbour} gets no response`
+        return (await answered(world, address)) === wanted ? undefined : 'the change has not taken effect yet'
       })
     await want(true)
     await setSpec(world, { denyNetworks: [`${address}/32`] })
@@ -151,7 +151,7 @@ export const denied: Scenario = {
 
 export const certificates: Scenario = {
   name: 'certificates',
-  what: 'replicas go over to certificates; a certificate and the passkey signing key are replaced, and nobody notices',
+  what: 'replicas switch to certificates; a certificate and the passkey signing key are replaced without client errors',
   usual: false,
   lab: true,
   minutes: 16,
@@ -175,7 +175,7 @@ export const certificates: Scenario = {
     )
     const users = await startUsers(world, `/t/${passkey}/announce`)
     try {
-      await waitFor('HTTPS answered', 30, async () => {
+      await waitFor('HTTPS announces succeed', 30, async () => {
         const { answered, fault } = await users.report()
         return answered > 100 ? undefined : fault
       })

@@ -31,7 +31,7 @@ const must = async (
 
 export const lint: Scenario = {
   name: 'lint',
-  what: 'Helm 3 and Helm 4 lint and render the chart; the API server takes all that comes out',
+  what: 'Helm 3 and Helm 4 lint and render the chart, and the API server accepts the output',
   usual: false,
   minutes: 2,
   async run(world) {
@@ -44,13 +44,13 @@ export const lint: Scenario = {
     await must('kubectl get tc', world.target.kubectl(['-n', NAMESPACE, 'get', 'tc']))
     const explained = await must('kubectl explain', world.target.kubectl(['explain', 'tc.spec']))
     for (const field of ['replicas', 'maxVoters', 'storage', 'services'])
-      if (!explained.includes(field)) throw new Error(`kubectl explain tc.spec does not tell of ${field}`)
+      if (!explained.includes(field)) throw new Error(`kubectl explain tc.spec does not list ${field}`)
   },
 }
 
 export const test: Scenario = {
   name: 'test',
-  what: 'helm test announces over UDP and HTTP from within',
+  what: 'helm test announces over UDP and HTTP from inside the cluster',
   usual: true,
   minutes: 4,
   async run(world) {
@@ -64,7 +64,7 @@ const K6_IMAGE = 'localhost/k6:1'
 
 export const k6: Scenario = {
   name: 'k6',
-  what: "the chart's Job loads the cluster with k6 from within, and its thresholds hold",
+  what: "the chart's k6 Job load-tests the tracker from inside the cluster, and its thresholds pass",
   usual: false,
   lab: true,
   minutes: 5,
@@ -132,7 +132,7 @@ export const release: Scenario = {
 
 /** Waits until every replica pod has this value of the `e2e` annotation and the cluster is healthy. */
 const waitForAnnotation = async (world: ScenarioContext, wanted: string | undefined): Promise<void> => {
-  await waitFor('all pods follow', 240, async () => {
+  await waitFor('all pods are updated', 240, async () => {
     const pods = await world.target.api.list(
       'pods',
       NAMESPACE,
@@ -166,7 +166,7 @@ const BUILT_IN_OBJECTS = new Set(['configmaps/kube-root-ca.crt', 'serviceaccount
 
 export const uninstall: Scenario = {
   name: 'uninstall',
-  what: 'helm uninstall leaves nothing behind (definitions of resources stay, as with any chart)',
+  what: 'helm uninstall leaves nothing behind except the CRDs, which Helm never deletes',
   usual: true,
   minutes: 4,
   async run(world) {
@@ -174,7 +174,7 @@ export const uninstall: Scenario = {
     world.outside = undefined
     const args = ['uninstall', RELEASE, '--namespace', NAMESPACE, '--wait', '--timeout', '150s']
     await must('helm uninstall', world.target.helm(args, { timeoutMs: 180_000 }))
-    await waitFor('nothing left', 60, async () => {
+    await waitFor('all objects are deleted', 60, async () => {
       const left: string[] = []
       for (const plural of KINDS)
         for (const { metadata } of await world.target.api.list(plural, NAMESPACE))

@@ -151,7 +151,7 @@ export async function unhealthyReason(
   if (status.leader === undefined) return 'no leader is known'
   const voters = status.members?.filter((one) => one.role === 'Leader' || one.role === 'Voter').length
   const desiredVoters = Math.min(5, replicas % 2 === 1 ? replicas : replicas - 1)
-  if (voters !== desiredVoters) return `${voters} of ${desiredVoters} vote: ${last}`
+  if (voters !== desiredVoters) return `${voters} of ${desiredVoters} desired voters: ${last}`
   if ((status.members?.length ?? 0) !== replicas)
     return `${status.members?.length} members of ${replicas}: ${last}`
   const progressing = condition(status, 'Progressing')
@@ -165,13 +165,13 @@ export const waitUntilHealthy = (
   seconds: number,
   name = CLUSTER,
 ): Promise<void> =>
-  waitFor(`${name} whole with ${replicas}`, seconds, () => unhealthyReason(world, replicas, name))
+  waitFor(`${name} is healthy with ${replicas} replicas`, seconds, () => unhealthyReason(world, replicas, name))
 
 export async function leaderOf(world: ScenarioContext, name = CLUSTER): Promise<string> {
   let leader: string | undefined
   await waitFor('a leader', 30, async () => {
     leader = (await statusOf(world, name)).leader
-    return leader === undefined ? 'nobody leads' : undefined
+    return leader === undefined ? 'there is no leader' : undefined
   })
   return leader!
 }
@@ -187,7 +187,7 @@ export async function followerOf(world: ScenarioContext): Promise<string> {
 export async function nodeOf(world: ScenarioContext, pod: string): Promise<string> {
   const found = await world.target.api.get('pods', NAMESPACE, pod)
   const node = found?.spec?.nodeName
-  if (typeof node !== 'string') throw new Error(`${pod} runs nowhere`)
+  if (typeof node !== 'string') throw new Error(`${pod} is not scheduled on a node`)
   return node
 }
 
@@ -233,11 +233,11 @@ export async function measureEvent(
 async function assertNothingLost(world: ScenarioContext): Promise<void> {
   const report = await world.outside!.check()
   if (report.faultCount > 0)
-    throw new Error(`${report.faultCount} answers cannot be true: ${report.faults.slice(0, 4).join('; ')}`)
-  if (report.acknowledged === 0) throw new Error('nothing was acknowledged at all')
+    throw new Error(`${report.faultCount} responses violate consistency: ${report.faults.slice(0, 4).join('; ')}`)
+  if (report.acknowledged === 0) throw new Error('no announce was acknowledged')
 }
 
 const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`
 
 export const rowText = ({ event: name, tookMs, silenceMs, worstMs, unanswered, note }: EventRow): string =>
-  `  ${name}: over after ${seconds(tookMs)}; longest silence ${silenceMs.toFixed(0)} ms, slowest answer ${worstMs.toFixed(0)} ms, ${unanswered} unanswered${note === '' ? '' : `; ${note}`}`
+  `  ${name}: took ${seconds(tookMs)}; longest response gap ${silenceMs.toFixed(0)} ms, max latency ${worstMs.toFixed(0)} ms, ${unanswered} requests without a response${note === '' ? '' : `; ${note}`}`

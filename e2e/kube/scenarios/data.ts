@@ -49,7 +49,7 @@ const claimsOf = async (world: ScenarioContext, name: string): Promise<string[]>
  * retained.
  */
 const waitUntilDeleted = (world: ScenarioContext, name: string): Promise<void> =>
-  waitFor(`${name} gone`, 90, async () => {
+  waitFor(`${name} is deleted`, 90, async () => {
     if ((await world.target.api.get('trackerclusters', NAMESPACE, name)) !== undefined)
       return 'the TrackerCluster is still there'
     const left: string[] = []
@@ -65,8 +65,8 @@ const waitUntilDeleted = (world: ScenarioContext, name: string): Promise<void> =
 
 const startUsers = async (world: ScenarioContext, name: string): Promise<Outside> => {
   const outside = await world.target.users(NAMESPACE, `${name}-udp`, world.random.below(1 << 30))
-  await waitFor(`${name} answers`, 60, async () =>
-    (await outside.report()).answers > 0 ? undefined : 'nobody answers',
+  await waitFor(`${name} responds`, 60, async () =>
+    (await outside.report()).answers > 0 ? undefined : 'no replica responds',
   )
   return outside
 }
@@ -98,7 +98,7 @@ async function withCluster(
 
 export const deletion: Scenario = {
   name: 'deletion',
-  what: 'a TrackerCluster deleted with its volumes retained, and made again; then deleted with them',
+  what: 'a TrackerCluster is deleted and recreated on its retained volumes, and then deleted with its volumes',
   usual: false,
   minutes: 6,
   async run(world) {
@@ -109,17 +109,17 @@ export const deletion: Scenario = {
       await sleep(3000)
       await measureEvent(
         world,
-        'deleted with retain, made again',
+        'deleted with retained volumes and recreated',
         async () => {
           await world.target.api.remove('trackerclusters', NAMESPACE, 'kept')
           await waitUntilDeleted(world, 'kept')
           if ((await claimsOf(world, 'kept')).length !== 1)
-            throw new Error('the volume is gone, which was to be retained')
+            throw new Error('a volume that should be retained was deleted')
           await createCluster(world, 'kept', { storage: { size: '256Mi', retention: 'Retain' } })
         },
         () => waitUntilHealthy(world, 1, 120, 'kept'),
       )
-      if ((await statusOf(world, 'kept')).clusterID !== clusterID) throw new Error('another cluster was born')
+      if ((await statusOf(world, 'kept')).clusterID !== clusterID) throw new Error('a new cluster was bootstrapped')
     })
     await withCluster(world, 'given', { storage: { size: '256Mi', retention: 'Delete' } }, async () => {
       await waitUntilHealthy(world, 1, 120, 'given')
@@ -128,7 +128,7 @@ export const deletion: Scenario = {
       await sleep(3000)
       await world.target.api.remove('trackerclusters', NAMESPACE, 'given')
       await waitUntilDeleted(world, 'given')
-      await waitFor('the volume gone', 60, async () => {
+      await waitFor('the volume is deleted', 60, async () => {
         const claims = await claimsOf(world, 'given')
         return claims.length === 0 ? undefined : `still there: ${claims.join(', ')}`
       })
@@ -136,14 +136,14 @@ export const deletion: Scenario = {
       await createCluster(world, 'given', { storage: { size: '256Mi', retention: 'Delete' } })
       await waitUntilHealthy(world, 1, 120, 'given')
       await outside.forget()
-      await waitFor('the users answered', 30, async () => {
+      await waitFor('the clients get responses', 30, async () => {
         const { answers } = await outside.mark()
-        return answers > 0 ? undefined : 'nobody answers'
+        return answers > 0 ? undefined : 'no replica responds'
       })
       const { faults } = await outside.check()
       const noticed = faults.find((fault) => fault.includes('acknowledged'))
-      if (noticed === undefined) throw new Error('all peers were lost, and the users did not notice')
-      world.say(`  an empty cluster in its place is noticed: ${noticed}`)
+      if (noticed === undefined) throw new Error('all peers were lost, but the consistency checker did not detect it')
+      world.say(`  the checker detects that the cluster was replaced by an empty one: ${noticed}`)
     })
   },
 }
@@ -154,7 +154,7 @@ const INVALID_SPECS: readonly { name: string; field: RegExp; spec: object }[] = 
   { name: 'replicas as text', field: /spec\.replicas/, spec: { replicas: 'three' } },
   { name: 'even voters', field: /spec(\.maxVoters)?.*(odd|maxVoters)/, spec: { maxVoters: 4 } },
   { name: 'unknown consistency', field: /spec\.consistency/, spec: { consistency: 'sometimes' } },
-  { name: 'missed once', field: /spec\.missed/, spec: { missed: 1 } },
+  { name: 'election timeout of one heartbeat', field: /spec\.missed/, spec: { missed: 1 } },
   {
     name: 'unknown service type',
     field: /spec\.services\.udp\.type/,
@@ -174,7 +174,7 @@ const INVALID_SPECS: readonly { name: string; field: RegExp; spec: object }[] = 
 
 export const wrong: Scenario = {
   name: 'wrong',
-  what: 'wrong specifications are refused with a message that names the field',
+  what: 'invalid specs are rejected with a message that names the field',
   usual: false,
   minutes: 2,
   async run(world) {
@@ -200,7 +200,7 @@ export const wrong: Scenario = {
         await dropClaims(world, metadata)
       }
       if (!field.test(message ?? ''))
-        throw new Error(`${name}: the refusal does not name the field: ${message}`)
+        throw new Error(`${name}: the error does not name the field: ${message}`)
       world.say(`  ${name}: ${message!.replace(/\s+/g, ' ').slice(0, 150)}`)
     }
     const main = await clusterOf(world).catch(() => undefined)
@@ -212,14 +212,14 @@ export const wrong: Scenario = {
         () => '',
         (error: Error) => error.message,
       )
-    if (!/memory/.test(refusal)) throw new Error(`another size of the table was not refused: ${refusal}`)
-    world.say(`  another size of the table: ${refusal.replace(/\s+/g, ' ').slice(0, 150)}`)
+    if (!/memory/.test(refusal)) throw new Error(`a change of the table size was not rejected: ${refusal}`)
+    world.say(`  a change of the table size is rejected: ${refusal.replace(/\s+/g, ' ').slice(0, 150)}`)
   },
 }
 
 export const quorum: Scenario = {
   name: 'quorum',
-  what: 'two of three disks lost: nothing is touched until a person accepts the loss; then it goes on',
+  what: 'after two of three disks are lost, the operator changes nothing until the user accepts the loss, and then recovers',
   usual: false,
   minutes: 10,
   async run(world) {
@@ -238,15 +238,15 @@ export const quorum: Scenario = {
             await world.target.api.remove('persistentvolumeclaims', NAMESPACE, `data-${pod}`)
             await world.target.api.remove('pods', NAMESPACE, pod, true)
           }
-          await waitFor('the loss reported', 120, async () => {
+          await waitFor('the status reports the loss', 120, async () => {
             const ready = condition(await statusOf(world, 'poor'), 'Ready')
             return ready.status === 'False' ? undefined : `Ready is ${ready.status}: ${ready.message}`
           })
           await sleep(15_000)
           const status = await statusOf(world, 'poor')
-          if (status.clusterID !== before.clusterID) throw new Error('another cluster came into being')
+          if (status.clusterID !== before.clusterID) throw new Error('a new cluster was bootstrapped')
           if (!(await claimsOf(world, 'poor')).includes('data-poor-0'))
-            throw new Error("the survivor's volume was touched")
+            throw new Error("the surviving replica's volume was changed")
           world.say(`  ${condition(status, 'Ready').reason}: ${condition(status, 'Ready').message}`)
           const begin = performance.now()
           await world.target.api.patch('trackerclusters', NAMESPACE, 'poor', {
@@ -261,8 +261,8 @@ export const quorum: Scenario = {
             `  recovered ${((performance.now() - begin) / 1000).toFixed(0)} s after the loss was accepted`,
           )
           await outside.mark()
-          await waitFor('answers after the recovery', 30, async () =>
-            (await outside.report()).answers > 0 ? undefined : 'nobody answers',
+          await waitFor('the cluster responds after the recovery', 30, async () =>
+            (await outside.report()).answers > 0 ? undefined : 'no replica responds',
           )
         } finally {
           outside.stop()
@@ -274,7 +274,7 @@ export const quorum: Scenario = {
 
 export const backup: Scenario = {
   name: 'backup',
-  what: 'a backup by TLS alone, the cluster destroyed, a new one from the backup: the same peers',
+  what: 'a cluster that is restored from a backup taken over TLS has the same peers as the deleted one',
   usual: false,
   minutes: 8,
   async run(world) {
@@ -294,7 +294,7 @@ export const backup: Scenario = {
           metadata: { name: 'saved' },
           spec: { clusterName: 'saved', storage: { size: '256Mi' } },
         })
-        await waitFor('the backup made', 120, async () => {
+        await waitFor('the backup completes', 120, async () => {
           const found = await world.target.api.get('trackerbackups', NAMESPACE, 'saved')
           const { lastSuccess, lastFailure } = (found?.status ?? {}) as Record<string, string>
           return lastSuccess === undefined
@@ -312,9 +312,9 @@ export const backup: Scenario = {
           storage: { size: '256Mi', retention: 'Delete' },
         })
         await waitUntilHealthy(world, 1, 180, 'restored')
-        await waitFor('the same peers', 60, async () => {
+        await waitFor('the restored cluster has the same peers', 60, async () => {
           const status = (await clusterOf(world, 'restored')).status as { peers?: number; torrents?: number }
-          if (peers === undefined || peers === 0) return 'the saved cluster had no peers at all'
+          if (peers === undefined || peers === 0) return 'the cluster had no peers when it was backed up'
           if (status.peers === peers && status.torrents === torrents) return undefined
           return `${status.peers} peers in ${status.torrents} torrents instead of ${peers} in ${torrents}`
         })

@@ -30,9 +30,9 @@ const waitUntilReplaced = async (
   uid: string | undefined,
   replicas = 3,
 ): Promise<void> => {
-  await waitFor(`${pod} made anew`, 60, async () => {
+  await waitFor(`${pod} is recreated`, 60, async () => {
     const now = await world.target.api.get('pods', NAMESPACE, pod)
-    return now !== undefined && now.metadata.uid !== uid ? undefined : `${pod} is still the old one`
+    return now !== undefined && now.metadata.uid !== uid ? undefined : `${pod} has not been recreated yet`
   })
   await waitUntilHealthy(world, replicas, 120)
 }
@@ -53,7 +53,7 @@ const deletePod = async (world: ScenarioContext, what: string, pod: string): Pro
 /** Kills a replica's process abruptly. The kubelet restarts the container in the same pod. */
 async function crash(world: ScenarioContext, pod: string): Promise<void> {
   const id = (await containerOf(world, pod)).replace('containerd://', '')
-  if (id === '') throw new Error(`${pod} does not run`)
+  if (id === '') throw new Error(`${pod} is not running`)
   await world.target.lab!.crash(await nodeOf(world, pod), id)
 }
 
@@ -67,10 +67,10 @@ async function waitUntilRestarted(
   before: string,
   replicas: number,
 ): Promise<void> {
-  await waitFor(`${pod} started again`, 120, async () => {
+  await waitFor(`${pod} restarts`, 120, async () => {
     const { containerID = '', ready = false } = await containerStatusOf(world, pod)
-    if (containerID === '' || containerID === before) return `${pod} has not been started again`
-    return ready ? undefined : `${pod} has been started again, and is not ready`
+    if (containerID === '' || containerID === before) return `${pod} has not restarted`
+    return ready ? undefined : `${pod} has restarted but is not ready`
   })
   await waitUntilHealthy(world, replicas, 120)
 }
@@ -88,7 +88,7 @@ const containerOf = async (world: ScenarioContext, pod: string): Promise<string>
 
 export const crashes: Scenario = {
   name: 'crashes',
-  what: "the leader's process is killed without a word; then a follower's",
+  what: "the leader's process is killed with SIGKILL, and then a follower's",
   usual: true,
   lab: true,
   minutes: 5,
@@ -111,7 +111,7 @@ export const crashes: Scenario = {
 
 export const pods: Scenario = {
   name: 'pods',
-  what: 'a follower deleted, the leader deleted',
+  what: "a follower's pod is deleted, and then the leader's",
   usual: false,
   minutes: 6,
   async run(world) {
@@ -168,7 +168,7 @@ async function loseNode(
 
 export const power: Scenario = {
   name: 'power',
-  what: 'the power of a node is cut: of a follower, then of the leader',
+  what: "a follower's node loses power, and then the leader's",
   usual: false,
   lab: true,
   minutes: 6,
@@ -183,7 +183,7 @@ const OBSERVE_MS = 12_500
 
 export const cut: Scenario = {
   name: 'cut',
-  what: "the network of the leader's node is cut: it must fall silent, another one must lead",
+  what: "the leader's node is partitioned: the leader stops responding, and another replica is elected",
   usual: true,
   lab: true,
   minutes: 5,
@@ -199,17 +199,17 @@ export const cut: Scenario = {
     let cutAt = 0
     await measureEvent(
       world,
-      `network cut, the leader's node (${node})`,
+      `partition of the leader's node (${node})`,
       async () => {
         await lab.act('cut', node)
         cutAt = Date.now()
       },
       async () => {
-        await waitFor('another leader', 60, async () => {
+        await waitFor('another leader is elected', 60, async () => {
           const status = await statusOf(world)
           return status.leader !== undefined && status.leader !== leader
             ? undefined
-            : `${status.leader} leads`
+            : `${status.leader} is still the leader`
         })
         await waitFor(`${node} not ready`, 60, () => nodeReady(world, node, false))
         await sleep(Math.max(0, cutAt + OBSERVE_MS - Date.now()))
@@ -221,9 +221,9 @@ export const cut: Scenario = {
     const late = times.filter((at) => at > cutAt + 2500)
     if (late.length > 0)
       throw new Error(
-        `the leader that was cut off answered ${late.length} times, last ${late.at(-1)! - cutAt} ms after the cut`,
+        `the partitioned leader sent ${late.length} responses too late, the last ${late.at(-1)! - cutAt} ms after the partition`,
       )
-    world.say(`  the leader that was cut off answered last ${Math.max(...times) - cutAt} ms after the cut`)
+    world.say(`  the partitioned leader sent its last response ${Math.max(...times) - cutAt} ms after the partition`)
     await measureEvent(
       world,
       `${node} is back`,
@@ -235,7 +235,7 @@ export const cut: Scenario = {
 
 export const disk: Scenario = {
   name: 'disk',
-  what: 'a replica loses its volume, and comes back as a newcomer in its place',
+  what: 'a replica loses its volume and rejoins as a new member',
   usual: true,
   minutes: 4,
   async run(world) {
@@ -262,13 +262,13 @@ export const disk: Scenario = {
           return unhealthyReason(world, 3)
         }),
     )
-    if ((await statusOf(world)).clusterID !== before.clusterID) throw new Error('the cluster is another one')
+    if ((await statusOf(world)).clusterID !== before.clusterID) throw new Error('the cluster ID has changed')
   },
 }
 
 export const two: Scenario = {
   name: 'two',
-  what: 'five replicas, two crash at once, the leader among them',
+  what: 'two of five replicas crash at once, including the leader',
   usual: false,
   lab: true,
   minutes: 6,
@@ -316,7 +316,7 @@ async function killOperator(world: ScenarioContext): Promise<void> {
 
 export const operator: Scenario = {
   name: 'operator',
-  what: 'the operator is killed in the middle of growing, upgrading, replacing and shrinking',
+  what: 'the operator is killed during a scale-up, an upgrade, a replacement and a scale-down',
   usual: false,
   minutes: 10,
   async run(world) {
@@ -349,7 +349,7 @@ export const operator: Scenario = {
 
 export const key: Scenario = {
   name: 'key',
-  what: 'the network key is rotated; both are valid on the way',
+  what: 'the network key is rotated, and both keys are valid during the rotation',
   usual: true,
   minutes: 8,
   async run(world) {
@@ -369,10 +369,10 @@ export const key: Scenario = {
           metadata: { annotations: { 'skep.dev/rotate-key': rotation } },
         }),
       () =>
-        waitFor('the rotation done', 420, async () => {
+        waitFor('the rotation completes', 420, async () => {
           const { networkKey } = await statusOf(world)
           if (networkKey?.rotation !== rotation || networkKey.phase !== 'Done')
-            return `it is ${networkKey?.phase} of ${networkKey?.rotation}`
+            return `rotation ${networkKey?.rotation} is in phase ${networkKey?.phase}`
           return unhealthyReason(world, 3)
         }),
     )

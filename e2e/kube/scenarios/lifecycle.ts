@@ -51,7 +51,7 @@ export function values(world: ScenarioContext, more: Readonly<Record<string, str
 
 export const create: Scenario = {
   name: 'create',
-  what: 'helm install: time to the first answer and to Ready with 3 replicas',
+  what: 'helm install: time to the first response and to Ready with 3 replicas',
   usual: true,
   minutes: 4,
   async run(world) {
@@ -71,9 +71,9 @@ export const create: Scenario = {
     if (done.code !== 0) throw new Error(`helm install: ${done.err.trim()}`)
     world.outside = await target.users(NAMESPACE, `${CLUSTER}-udp`, world.random.below(1 << 30))
     let first = 0
-    await waitFor('the first answer', 120, async () => {
+    await waitFor('the first response', 120, async () => {
       const { answers } = await world.outside!.report()
-      if (answers === 0) return (await unhealthyReason(world, 3)) ?? 'nobody answers'
+      if (answers === 0) return (await unhealthyReason(world, 3)) ?? 'no replica responds'
       first ||= performance.now() - begin
       return undefined
     })
@@ -86,7 +86,7 @@ export const create: Scenario = {
       silenceMs: 0,
       worstMs: 0,
       unanswered: 0,
-      note: `first answer after ${(first / 1000).toFixed(1)} s, Ready with 3 after ${(tookMs / 1000).toFixed(1)} s`,
+      note: `first response after ${(first / 1000).toFixed(1)} s, Ready with 3 replicas after ${(tookMs / 1000).toFixed(1)} s`,
     }
     world.rows.push(row)
     world.say(rowText(row))
@@ -125,14 +125,14 @@ export const scale: Scenario = {
       ({ metadata }) => /-[12]$/.test(metadata.name) && metadata.deletionTimestamp === undefined,
     )
     if (left.length > 0)
-      throw new Error(`volumes of removed replicas stay: ${left.map((c) => c.metadata.name)}`)
+      throw new Error(`the volumes of removed replicas were not deleted: ${left.map((c) => c.metadata.name)}`)
     await scaleTo(world, 1, 3)
   },
 }
 
 export const autoscale: Scenario = {
   name: 'autoscale',
-  what: 'autoscaling: replicas are added under load and taken when it ends',
+  what: 'autoscaling adds replicas under load and removes them afterwards',
   usual: false,
   minutes: 6,
   async run(world) {

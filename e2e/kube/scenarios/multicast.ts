@@ -60,7 +60,7 @@ const setMulticast = (world: ScenarioContext, on: boolean): Promise<void> => {
 }
 
 const describeReport = (r: GroupReport): string =>
-  `${r.asked} requests to the group, ${r.never} unanswered, ${r.twice} answered twice, longest silence ${r.silenceMs} ms; by ${JSON.stringify(r.by)}`
+  `${r.asked} multicast requests, ${r.never} without a response, ${r.twice} with two responses, longest gap ${r.silenceMs} ms; responders: ${JSON.stringify(r.by)}`
 
 /**
  * Waits until `skep discover` on the external host reports the cluster ID, the leader and an address of each
@@ -80,7 +80,7 @@ async function waitUntilDiscovered(world: ScenarioContext): Promise<void> {
     )
     return found.cluster === clusterID && found.leader === leader && missingNode === undefined
       ? undefined
-      : `${leader} leads ${clusterID}, found was ${out}`
+      : `expected leader ${leader} of cluster ${clusterID}, but found ${out}`
   })
 }
 
@@ -88,7 +88,7 @@ async function waitUntilDiscovered(world: ScenarioContext): Promise<void> {
 async function answeredByLeader(world: ScenarioContext, client: GroupClientProcess): Promise<void> {
   const lab = world.target.lab!
   let twice = 0
-  await waitFor('answers to the group, by the leader alone', 30, async () => {
+  await waitFor('only the leader responds to multicast requests', 30, async () => {
     const address = lab.nodeAddress(await nodeOf(world, await leaderOf(world)))
     await client.report()
     await new Promise((done) => setTimeout(done, 2000))
@@ -98,12 +98,12 @@ async function answeredByLeader(world: ScenarioContext, client: GroupClientProce
       ? undefined
       : `the leader is at ${address}; ${describeReport(report)}`
   })
-  if (twice > 0) throw new Error(`${twice} requests to the group were answered twice`)
+  if (twice > 0) throw new Error(`${twice} multicast requests got two responses`)
 }
 
 export const multicast: Scenario = {
   name: 'multicast',
-  what: "a host on the nodes' link asks the group while the leader's node is cut off; turned on and off by the chart",
+  what: "multicast requests are served while the leader's node is partitioned; the chart turns multicast on and off",
   usual: false,
   lab: true,
   minutes: 9,
@@ -118,8 +118,8 @@ export const multicast: Scenario = {
       await cut.run(world)
       const over = await client.report()
       world.say(`  ${describeReport(over)}`)
-      if (over.twice > 0) throw new Error('a request to the group was answered twice')
-      if (Object.keys(over.by).length < 2) throw new Error('no other node answered after the cut')
+      if (over.twice > 0) throw new Error('a multicast request got two responses')
+      if (Object.keys(over.by).length < 2) throw new Error('no other node responded after the partition')
       await answeredByLeader(world, client)
     } finally {
       client.stop()

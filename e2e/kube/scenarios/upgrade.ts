@@ -82,10 +82,10 @@ export async function roll(
     what,
     act,
     () => waitFor(`the end of ${what}`, 240, follow),
-    async () => `replaced ${replaced.join(', ')}; ${leader} led before`,
+    async () => `replaced ${replaced.join(', ')}; the leader was ${leader}`,
   )
   if (replaced.at(-1) !== leader)
-    throw new Error(`the leader ${leader} was not the last one: ${replaced.join(', ')}`)
+    throw new Error(`the leader ${leader} was not replaced last: ${replaced.join(', ')}`)
 }
 
 export const rollOut = (world: ScenarioContext, tag: string, what: string): Promise<void> =>
@@ -93,14 +93,14 @@ export const rollOut = (world: ScenarioContext, tag: string, what: string): Prom
 
 export const rollout: Scenario = {
   name: 'rollout',
-  what: 'another image tag and back: followers first, the leader last',
+  what: 'a rollout to another image tag and back replaces the followers first and the leader last',
   usual: false,
   minutes: 6,
   async run(world) {
     const { tag, next } = world.target.images
-    if (next === undefined) throw new Error('there is no second image: --next-image REPOSITORY:TAG')
+    if (next === undefined) throw new Error('this scenario needs a second image; pass --next-image REPOSITORY:TAG')
     await rollOut(world, next, 'rolling upgrade')
-    await rollOut(world, tag, 'and back')
+    await rollOut(world, tag, 'rollback')
   },
 }
 
@@ -113,14 +113,14 @@ export async function helm(world: ScenarioContext, ...args: string[]): Promise<v
 /** Installs the released chart and image, and waits until clients get responses. */
 async function installRelease(world: ScenarioContext, chart: string, tag: string): Promise<Outside> {
   if ((await world.target.api.get('trackerclusters', NAMESPACE, CLUSTER)) !== undefined)
-    throw new Error('a cluster is here already: an upgrade begins on a test cluster without one')
+    throw new Error('a TrackerCluster already exists; the upgrade scenarios need a test cluster without one')
   await helm(world, 'install', RELEASE, chart, '--create-namespace', ...values(world, { 'image.tag': tag }))
   const outside = await world.target.users(NAMESPACE, `${CLUSTER}-udp`, world.random.below(1 << 30))
   world.outside = outside
   await waitUntilHealthy(world, 3, 240)
-  await waitFor('an answer', 120, async () => {
+  await waitFor('the first response', 120, async () => {
     const { answers } = await outside.report()
-    return answers === 0 ? 'nobody answers' : undefined
+    return answers === 0 ? 'no replica responds' : undefined
   })
   return outside
 }
@@ -153,9 +153,9 @@ async function clusterVersions(world: ScenarioContext): Promise<number[]> {
 }
 
 async function waitForClusterVersion(world: ScenarioContext, wanted: number): Promise<void> {
-  await waitFor(`level ${wanted} everywhere`, 90, async () => {
+  await waitFor(`all replicas reach cluster version ${wanted}`, 90, async () => {
     const all = await clusterVersions(world)
-    return all.every((one) => one === wanted) ? undefined : `levels ${all.join(', ')}`
+    return all.every((one) => one === wanted) ? undefined : `cluster versions: ${all.join(', ')}`
   })
 }
 
@@ -167,23 +167,23 @@ async function attemptLateRollback(world: ScenarioContext, older: string, tag: s
   let refused: Pod | undefined
   await measureEvent(
     world,
-    `too late for ${older}, and ${tag} again`,
+    `a late rollback to ${older} fails, and ${tag} is restored`,
     async () => {
       await setSpec(world, { image: { tag: older } })
-      await waitFor(`a replica of ${older} that is refused`, 120, async () => {
+      await waitFor(`a replica of ${older} refuses to start`, 120, async () => {
         refused = (await podsOf(world)).find(
           ({ image, restarts }) => image.endsWith(`:${older}`) && restarts > 0,
         )
-        return refused === undefined ? 'nothing has ended yet' : undefined
+        return refused === undefined ? 'no container has exited yet' : undefined
       })
       const others = (await podsOf(world)).filter(({ name }) => name !== refused!.name)
       const more = others.filter(({ image }) => !image.endsWith(`:${tag}`))
       if (others.length !== 2 || more.length > 0)
-        throw new Error(`${refused!.name} was refused, and yet the next one went: ${JSON.stringify(more)}`)
+        throw new Error(`${refused!.name} failed to start, but the rollout continued: ${JSON.stringify(more)}`)
       await setSpec(world, { image: { tag } })
     },
     () => waitFor(`all replicas at ${tag}`, 240, checkImage(world, tag)),
-    async () => `${refused!.name} was refused`,
+    async () => `${refused!.name} refused to start`,
   )
 }
 
@@ -193,14 +193,14 @@ async function fromRelease(
   go: (tag: string, older: string) => Promise<void>,
 ): Promise<void> {
   const { tag, older } = world.target.images
-  if (older === undefined) throw new Error('there is no image of an older version: why was said above')
+  if (older === undefined) throw new Error('the image of the older version is missing; see the error above')
   await installRelease(world, older.chart, older.tag)
   // Accumulate some data before the upgrade.
   await sleep(3000)
   await go(tag, older.tag)
   await measureEvent(
     world,
-    'the level rises',
+    'the cluster version rises',
     async () => {},
     () => waitForClusterVersion(world, MAX_CLUSTER_VERSION),
   )
@@ -218,7 +218,7 @@ async function uninstallRelease(world: ScenarioContext): Promise<void> {
 
 export const upgrade: Scenario = {
   name: 'upgrade',
-  what: 'a released chart and its image become those of this tree',
+  what: "a released chart and image are upgraded to this checkout's",
   usual: true,
   alone: true,
   minutes: 8,
@@ -236,7 +236,7 @@ export const upgrade: Scenario = {
 
 export const rollback: Scenario = {
   name: 'rollback',
-  what: 'the same, but back first by Helm, and forward for good; then the way back is closed',
+  what: 'an upgrade is rolled back with Helm and repeated; after the cluster version rises, a rollback is refused',
   usual: false,
   alone: true,
   minutes: 12,
@@ -251,7 +251,7 @@ export const rollback: Scenario = {
       await roll(world, back, () => helm(world, 'rollback', RELEASE, '1'), checkImage(world, older))
       await roll(
         world,
-        `and to ${tag} for good`,
+        `second upgrade to ${tag}`,
         () => toThisTree(world, RAISE_VERSION_AFTER),
         checkImage(world, tag),
       )

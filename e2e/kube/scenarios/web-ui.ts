@@ -31,13 +31,13 @@ export async function browse(
 
 export const page: Scenario = {
   name: 'page',
-  what: 'the page of the cluster is opened in Chromium through a node port',
+  what: "the cluster's web UI opens in Chromium through a node port",
   usual: true,
   lab: true,
   minutes: 3,
   async run(world) {
     const name = `e2e-${world.random.below(1 << 30)}`
     const { token } = await ctl<{ token: string }>(world, 'token', 'add', name, '--role', 'reader')
-    world.say(`  it says: ${await browse(world, '/app', 'Token', token, 'leads 3 replicas')}`)
+    world.say(`  the web UI shows: ${await browse(world, '/app', 'Token', token, 'leads 3 replicas')}`)
   },
 }

@@ -38,7 +38,7 @@ const [IPC_LOCK, NONE] = ['0000000000004000', '0000000000000000']
 
 export const xdp: Scenario = {
   name: 'xdp',
-  what: "replicas answer by AF_XDP, past their nodes' firewalls and not as root; turned on and off by the chart",
+  what: "replicas serve over AF_XDP without root, bypassing their nodes' firewalls; the chart turns AF_XDP on and off",
   usual: false,
   lab: true,
   minutes: 10,
@@ -52,15 +52,15 @@ export const xdp: Scenario = {
       await assertRespondingNodes(world, 3, 'with AF_XDP, behind firewalls that drop announces')
       await setXdp(world, false)
       await assertCapabilities(world, NONE)
-      await assertRespondingNodes(world, 0, 'without it, behind the same firewalls')
+      await assertRespondingNodes(world, 0, 'without AF_XDP, behind the same firewalls')
     } finally {
       await firewall(world, 'delete table ip announces\n')
     }
-    await assertRespondingNodes(world, 3, 'without it, and without firewalls')
-    if ((await memberIds(world)) !== before) throw new Error('a replica has lost its volume on the way')
+    await assertRespondingNodes(world, 3, 'without AF_XDP and without firewalls')
+    if ((await memberIds(world)) !== before) throw new Error('a replica lost its volume during the rollout')
   },
   async end(world) {
-    await upgrade(world, 'back into the networks of pods', {}, ({ hostNetwork }) => hostNetwork !== true)
+    await upgrade(world, 'switch back to the pod network', {}, ({ hostNetwork }) => hostNetwork !== true)
   },
 }
 
@@ -88,7 +88,7 @@ function upgrade(
     const labels = `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`
     const pods = await world.target.api.list('pods', NAMESPACE, labels)
     const old = pods.find(({ spec }) => !isNew(spec as PodSpec))
-    if (old !== undefined) return `${old.metadata.name} is as it was`
+    if (old !== undefined) return `${old.metadata.name} has not been replaced yet`
     const { status, message } = condition(await statusOf(world), 'XdpReady')
     const wanted = 'cluster.xdp.interface' in more ? 'True' : 'absent'
     return status === wanted ? unhealthyReason(world, 3) : `XdpReady is ${status}: ${message}`
@@ -136,7 +136,7 @@ async function assertRespondingNodes(world: ScenarioContext, wanted: number, whe
     nodes.map((node) => runProgram([...command, `udp://${nodeAddress(node)}:${PORT}`], { env })),
   )
   const count = all.filter(({ code }) => code === 0).length
-  const summary = `${when}, ${count} nodes answer`
+  const summary = `${when}, ${count} nodes respond`
   if (count !== wanted) throw new Error(`${summary}: ${all.map(({ out, err }) => out + err).join(' ')}`)
   world.say(`  ${summary}`)
 }

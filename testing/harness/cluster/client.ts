@@ -216,7 +216,7 @@ export class ClusterClient {
     while (this.history.acknowledged < goal)
       await once(this.answers, 'answer', { signal }).catch(() => {
         throw new Error(
-          `${goal - this.history.acknowledged} of ${count} were not acknowledged in ${timeoutMs / 1000} s`,
+          `${goal - this.history.acknowledged} of ${count} announces were not acknowledged in ${timeoutMs / 1000} s`,
         )
       })
   }
@@ -296,23 +296,23 @@ export class ClusterClient {
     const now = performance.now()
     const response = decodeUdpResponse(bytes, 4)
     if (response.kind === 'refused') {
-      this.history.fail(`${from} sent ${bytes.length} bytes that are no answer: ${response.reason}`)
+      this.history.fail(`${from} sent ${bytes.length} bytes that are not a valid response: ${response.reason}`)
       return
     }
     const pending = this.inFlight.get(response.transactionId >>> 0)
     if (pending === undefined) {
       const before = this.answered.get(response.transactionId >>> 0)
       const how =
-        before === undefined ? 'what nobody asked' : `twice, first ${(now - before).toFixed(0)} ms ago`
+        before === undefined ? 'without a request' : `twice, first ${(now - before).toFixed(0)} ms ago`
       this.note({ from, unexpected: response, how })
-      this.history.fail(`${from} answered ${how}: ${response.kind}`)
+      this.history.fail(`${from} responded ${how}: ${response.kind}`)
       return
     }
     this.answered.set(response.transactionId >>> 0, now)
     if (this.answered.size > MAX_ANSWERED_IDS) this.answered.delete(this.answered.keys().next().value!)
     const { ask, place } = pending
     this.inFlight.delete(response.transactionId >>> 0)
-    if (from !== place.address) this.history.fail(`${from} answered what ${place.name} was asked`)
+    if (from !== place.address) this.history.fail(`${from} responded to a request that was sent to ${place.name}`)
     if (ask === undefined) {
       // A connect needs no lease, so a partitioned replica may respond. It does not count as a sign of
       // service.
@@ -322,7 +322,7 @@ export class ClusterClient {
       return
     }
     if (response.kind !== ask.kind && response.kind !== 'error') {
-      this.history.fail(`${place.name} answered a ${ask.kind} with a ${response.kind}`)
+      this.history.fail(`${place.name} sent a response of type ${response.kind} to a request of type ${ask.kind}`)
       pending.fate?.resolve(undefined)
       return
     }

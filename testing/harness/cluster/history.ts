@@ -184,11 +184,11 @@ export class History {
     if (silent === undefined) return
     if (sentMs > silent.fromMs)
       this.fail(
-        `${replica} was cut off and its lease had ended ${(sentMs - silent.fromMs).toFixed(0)} ms before it was asked, but it answered`,
+        `${replica} was partitioned, but responded to a request sent ${(sentMs - silent.fromMs).toFixed(0)} ms after its lease had expired`,
       )
     else if (atMs - this.lagMs > silent.fromMs + silent.graceMs)
       this.fail(
-        `${replica} was cut off and answered ${(atMs - silent.fromMs).toFixed(0)} ms after its lease had ended`,
+        `${replica} was partitioned, but responded ${(atMs - silent.fromMs).toFixed(0)} ms after its lease had expired`,
       )
   }
 
@@ -202,7 +202,7 @@ export class History {
    */
   private refused({ peer, event }: ClientRequest, message: string, late: boolean): void {
     this.errors.set(message, (this.errors.get(message) ?? 0) + 1)
-    if (/connection/i.test(message)) this.fail(`a connection ID of the cluster was refused: ${message}`)
+    if (/connection/i.test(message)) this.fail(`a valid connection ID was rejected: ${message}`)
     if (peer === undefined || late) return
     // The rejected request had no effect on an existing peer, but marking its state as unknown is safe.
     if (event === EVENT_STOPPED || peer.sinceMs !== Infinity || peer.doubt) peer.doubt = true
@@ -258,7 +258,7 @@ export class History {
   }
 
   private checkCounts(request: ClientRequest, torrent: number, counts: Counts | undefined): void {
-    const what = `${request.replica} counts in swarm ${torrent}`
+    const what = `for swarm ${torrent}, ${request.replica} counts`
     if (counts === undefined) {
       this.fail(`${request.replica} left out the counts of swarm ${torrent}`)
       return
@@ -266,16 +266,16 @@ export class History {
     const { least, most, seeders, leechers } = this.bounds(request, torrent)
     const total = counts.seeders + counts.leechers
     if (total < least) this.fail(`${what} ${total} peers, but ${least} were acknowledged and have not left`)
-    if (total > most) this.fail(`${what} ${total} peers, but only ${most} can be there`)
-    if (counts.seeders < seeders) this.fail(`${what} ${counts.seeders} seeders, but ${seeders} are`)
-    if (counts.leechers < leechers) this.fail(`${what} ${counts.leechers} leechers, but ${leechers} are`)
+    if (total > most) this.fail(`${what} ${total} peers, but at most ${most} are possible`)
+    if (counts.seeders < seeders) this.fail(`${what} ${counts.seeders} seeders, but at least ${seeders} were acknowledged`)
+    if (counts.leechers < leechers) this.fail(`${what} ${counts.leechers} leechers, but at least ${leechers} were acknowledged`)
     if (counts.completed === undefined) return
     const { completed, completionsAsked } = this.torrents[torrent]!
     const done = completed.filter((atMs) => this.mustReflect(request, atMs, '')).length
     if (counts.completed < done)
       this.fail(`${what} ${counts.completed} completions, but ${done} were acknowledged`)
     if (counts.completed > completionsAsked)
-      this.fail(`${what} ${counts.completed} completions, but ${completionsAsked} were ever announced`)
+      this.fail(`${what} ${counts.completed} completions, but only ${completionsAsked} were announced`)
   }
 
   private checkPeers(request: ClientRequest, shown: readonly { address: string; port: number }[]): void {
@@ -286,12 +286,12 @@ export class History {
       const peer = peers[port - FIRST_PORT]
       const label = `${address}:${port} in swarm ${torrent}`
       if (peer === undefined || peer.address !== address)
-        this.fail(`${request.replica} names ${label}, whom nobody announced`)
-      else if (peer === request.peer) this.fail(`${request.replica} returns the asker, ${label}`)
-      else if (named.has(peer)) this.fail(`${request.replica} names ${label} twice`)
+        this.fail(`${request.replica} returned the peer ${label}, which never announced`)
+      else if (peer === request.peer) this.fail(`${request.replica} returned the requesting peer itself, ${label}`)
+      else if (named.has(peer)) this.fail(`${request.replica} returned the peer ${label} twice`)
       else if (!this.mayInclude(request, peer))
         this.fail(
-          `${request.replica} names ${label}, who ${peer.asked ? `left through ${peer.goneBy}` : 'was refused'}`,
+          `${request.replica} returned the peer ${label}, which ${peer.asked ? `left through ${peer.goneBy}` : 'was rejected'}`,
         )
       if (peer !== undefined) named.add(peer)
     }
@@ -299,7 +299,7 @@ export class History {
     for (const peer of peers)
       if (!named.has(peer) && this.mustInclude(request, peer))
         this.fail(
-          `${request.replica} does not name ${peer.address}:${peer.port} in swarm ${torrent}, acknowledged by ${peer.by} ${(request.sentMs - peer.sinceMs).toFixed(0)} ms before`,
+          `${request.replica} omitted the peer ${peer.address}:${peer.port} in swarm ${torrent}, which ${peer.by} acknowledged ${(request.sentMs - peer.sinceMs).toFixed(0)} ms earlier`,
         )
   }
 }

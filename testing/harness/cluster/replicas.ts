@@ -334,7 +334,7 @@ export const leaseOf = (keepaliveMs: number): number => 0.9 * (TICKS * MISSED - 
 
 export function assertNoneExited(replicas: Replicas): void {
   const lost = replicas.lost()[0]
-  if (lost !== undefined) throw new Error(`${lost.name} ended by itself: ${lost.program.ended()}`)
+  if (lost !== undefined) throw new Error(`${lost.name} exited unexpectedly: ${lost.program.ended()}`)
 }
 
 export const serving = async (replicas: Replicas): Promise<boolean> => {

@@ -180,7 +180,7 @@ export class Users {
     await Promise.all(Array.from({ length: CHECK_CONCURRENCY }, work))
     if (missing > 0)
       this.history.fail(
-        `${endpoint.name} left ${missing} of ${items.length} questions unanswered while all were asked`,
+        `${endpoint.name} did not respond to ${missing} of ${items.length} requests in the final check`,
       )
   }
 

@@ -110,7 +110,7 @@ export const BEHAVIORS: BehaviorFactories = {
   honest: (bytesPerSecond) => {
     const serving = new BlockServer(bytesPerSecond)
     return {
-      does: 'seeds, at the rate that it is told',
+      does: 'seeds honestly at the configured rate',
       greeted: (connection) => {
         extended(connection, 0, encode({ m: IDS, metadata_size: connection.target.info.length }))
         actAsSeeder(connection)
@@ -121,11 +121,11 @@ export const BEHAVIORS: BehaviorFactories = {
       },
     }
   },
-  garbage: () => corruptingSeeder('answers every request with garbage', () => true),
+  garbage: () => corruptingSeeder('responds to every request with corrupt data', () => true),
   'garbage-64': () =>
-    corruptingSeeder('answers one request in 64 with garbage', (number) => number % 64 === 63),
+    corruptingSeeder('responds to one request in 64 with corrupt data', (number) => number % 64 === 63),
   unasked: () => ({
-    does: 'sends blocks that nobody asked for, without end',
+    does: 'sends unrequested blocks continuously',
     gone: true,
     banned: true,
     greeted: (connection) => {
@@ -138,7 +138,7 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   'huge-message': () => ({
-    does: 'announces a message of 2 GB and sends it',
+    does: 'sends a message of 2 GB',
     gone: true,
     greeted: (connection) => {
       actAsSeeder(connection)
@@ -148,7 +148,7 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   loris: () => ({
-    does: 'answers a request with a byte a second',
+    does: 'responds to a request at one byte per second',
     greeted: actAsSeeder,
     message: (connection, id, body) => {
       if (id !== REQUEST || connection.notes.has('asked')) return
@@ -158,21 +158,21 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   choke: () => ({
-    does: 'has everything and chokes for ever',
+    does: 'has all pieces but never unchokes',
     greeted: (connection) => {
       connection.send(BITFIELD, fullBitfield(connection))
       connection.send(CHOKE)
     },
   }),
-  silent: () => ({ does: 'has everything, unchokes and never answers a request', greeted: actAsSeeder }),
+  silent: () => ({ does: 'has all pieces and unchokes, but never responds to a request', greeted: actAsSeeder }),
   refuse: () => ({
-    does: 'has everything, unchokes and refuses every request',
+    does: 'has all pieces and unchokes, but rejects every request',
     fast: true,
     greeted: actAsSeeder,
     message: (connection, id, body) => void (id === REQUEST && connection.send(REJECT, body)),
   }),
   flood: () => ({
-    does: `asks for ${FLOOD} blocks every 5 ms and reads none`,
+    does: `requests ${FLOOD} blocks every 5 ms and reads none`,
     dials: 4,
     greeted: (connection) => {
       connection.send(INTERESTED)
@@ -191,7 +191,7 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   'out-of-range': () => ({
-    does: 'has, asks for and sends pieces that do not exist',
+    does: 'announces, requests and sends pieces that do not exist',
     gone: true,
     banned: true,
     greeted: (connection) => {
@@ -208,7 +208,7 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   duplicates: () => ({
-    does: 'connects 100 times under one peer_id, and says a second handshake',
+    does: 'connects 100 times with one peer ID, and sends a second handshake',
     dials: 100,
     sameId: true,
     greeted: (connection) => {
@@ -217,14 +217,14 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   mirror: () => ({
-    does: 'calls itself by the peer_id of whom it speaks to',
+    does: "uses the agent's own peer ID",
     gone: true,
     mirrors: true,
     greeted: actAsSeeder,
   }),
-  crowd: () => ({ does: 'connects 10,000 times and says a handshake', dials: 10_000, greeted: () => {} }),
+  crowd: () => ({ does: 'connects 10,000 times and sends only a handshake', dials: 10_000, greeted: () => {} }),
   extensions: () => ({
-    does: 'sends extension messages of a megabyte, nested without end, and of no known kind',
+    does: 'sends extension messages that are oversized, deeply nested or of an unknown type',
     gone: true,
     greeted: (connection) => {
       actAsSeeder(connection)
@@ -236,7 +236,7 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   pex: () => ({
-    does: 'tells of thousands of peers that do not exist, by peer exchange',
+    does: 'advertises thousands of nonexistent peers by PEX',
     greeted: (connection) => {
       actAsSeeder(connection)
       extended(connection, 0, encode({ m: IDS }))
@@ -251,7 +251,7 @@ export const BEHAVIORS: BehaviorFactories = {
   dht: () => {
     const nodes = new Set<string>()
     return {
-      does: 'is a node of the DHT that tells of nodes and peers that do not exist, and announces at random',
+      does: 'runs a DHT node that returns nonexistent nodes and peers, and announces at random',
       dht: true,
       greeted: (connection) => {
         const { localAddress = '', localPort = 0 } = connection.socket
@@ -263,7 +263,7 @@ export const BEHAVIORS: BehaviorFactories = {
     }
   },
   metadata: () => ({
-    does: 'serves a wrong info dictionary to whoever has only a magnet link',
+    does: 'serves a wrong info dictionary to clients that have only a magnet link',
     magnet: true,
     greeted: (connection) => {
       actAsSeeder(connection)
@@ -273,7 +273,7 @@ export const BEHAVIORS: BehaviorFactories = {
       serveMetadata(connection, id, body, (from, to) => Buffer.alloc(to - from, 'd')),
   }),
   'metadata-bomb': () => ({
-    does: 'says that the info dictionary has 2 GB',
+    does: 'claims that the info dictionary has 2 GB',
     magnet: true,
     greeted: (connection) => {
       actAsSeeder(connection)

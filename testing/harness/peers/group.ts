@@ -33,7 +33,7 @@ const split = (endpoint: string): { host: string; port: number } => {
 export async function runSimulatedPeers(peers: Peers): Promise<void> {
   const behavior = BEHAVIORS[peers.way]?.(peers.rate ?? Number.POSITIVE_INFINITY)
   if (behavior === undefined)
-    throw new Error(`no way is called ${peers.way}: ${Object.keys(BEHAVIORS).join(', ')}`)
+    throw new Error(`unknown behavior ${peers.way}; available: ${Object.keys(BEHAVIORS).join(', ')}`)
   const target = readTarget(peers.torrent, peers.file)
   const handlers: PeerHandlers = { message: () => {}, ...behavior }
   const newId = (): Buffer => Buffer.concat([Buffer.from('-BAD000-'), randomBytes(12)])

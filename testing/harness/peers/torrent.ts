@@ -25,7 +25,7 @@ export function readTarget(torrent: string, file: string | undefined): Target {
   const read = readMetainfo(bytes, hash)
   if (!read.ok) throw new Error(`${torrent}: ${read.reason}`)
   const { infoHashV1, pieceLengthBytes, sizeBytes } = read.metainfo
-  if (infoHashV1 === null) throw new Error(`${torrent} has no hash of version 1`)
+  if (infoHashV1 === null) throw new Error(`${torrent} has no v1 info-hash`)
   return {
     infoHash: Buffer.from(infoHashV1),
     pieceBytes: pieceLengthBytes,
@@ -42,7 +42,7 @@ export function readTarget(torrent: string, file: string | undefined): Target {
  */
 export function assertLocalAddress(address: string): void {
   const family = isIP(address)
-  if (family === 0) throw new Error(`${address} is no address`)
+  if (family === 0) throw new Error(`${address} is not an IP address`)
   const own = new BlockList()
   for (const one of Object.values(networkInterfaces()).flat()) {
     if (one === undefined) continue
@@ -51,5 +51,5 @@ export function assertLocalAddress(address: string): void {
     else own.addAddress(one.address, type)
   }
   if (!own.check(address, family === 6 ? 'ipv6' : 'ipv4'))
-    throw new Error(`${address} is not this machine's own: hostile peers speak to nobody else`)
+    throw new Error(`${address} is not a local address; hostile test peers connect only to this machine`)
 }

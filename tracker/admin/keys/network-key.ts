@@ -107,7 +107,7 @@ const MAX_KEY_FILE_BYTES = 64 * 1024
  * not read, because a partial file would revoke keys in use and end the sessions that they authenticated.
  */
 export class WatchedKeys extends WatchedFile<readonly string[]> {
-  /** Starts from the keys read at startup. `pollIntervalMs` overrides the polling interval. */
+  /** Starts from the keys read at startup. `intervalMs` overrides the polling interval. */
   constructor({ path, keys, stamp }: Pick<KeyFile, 'path' | 'keys' | 'stamp'>, intervalMs?: number) {
     const parse = (text: string): readonly string[] => parseKeys(text, path)
     const [paths, stamps] = [[path], [stamp]]

@@ -124,23 +124,23 @@ export class PacketHandler {
   private numwantMax4 = 200
   private numwantMax6 = 200
 
-  constructor(parts: PacketHandlerOptions) {
-    this.store = parts.store
-    this.announcer = parts.announcer
-    this.ids = parts.ids
-    this.ring = parts.ring
-    this.refreshes = parts.refreshes
-    this.pending = parts.pending
-    this.counts = parts.counts
-    this.requestTimeoutMs = parts.requestTimeoutMs
-    this.rateLimiter = parts.rateLimiter
-    this.maxPeers4 = Math.floor((parts.maxResponseBytes - 20) / 6)
-    this.maxPeers6 = Math.floor((parts.maxResponseBytes - 20) / 18)
-    this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, Math.floor((parts.maxResponseBytes - 8) / 12))
-    this.prefetcher = new UdpPrefetcher(parts)
-    this.authenticator = new Authenticator(parts.store)
-    this.passkeys = new UdpPasskeys(parts.store, this.authenticator)
-    this.random = parts.seed | 0 || 88172645
+  constructor(options: PacketHandlerOptions) {
+    this.store = options.store
+    this.announcer = options.announcer
+    this.ids = options.ids
+    this.ring = options.ring
+    this.refreshes = options.refreshes
+    this.pending = options.pending
+    this.counts = options.counts
+    this.requestTimeoutMs = options.requestTimeoutMs
+    this.rateLimiter = options.rateLimiter
+    this.maxPeers4 = Math.floor((options.maxResponseBytes - 20) / 6)
+    this.maxPeers6 = Math.floor((options.maxResponseBytes - 20) / 18)
+    this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, Math.floor((options.maxResponseBytes - 8) / 12))
+    this.prefetcher = new UdpPrefetcher(options)
+    this.authenticator = new Authenticator(options.store)
+    this.passkeys = new UdpPasskeys(options.store, this.authenticator)
+    this.random = options.seed | 0 || 88172645
     this.readSettings()
   }
 

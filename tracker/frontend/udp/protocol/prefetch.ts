@@ -23,10 +23,10 @@ export class UdpPrefetcher {
   /** By inbox or ring slot, the random number drawn for its peer selection, or 0 if it was not prefetched. */
   private readonly randomDraws = new Int32Array(MAX_PREFETCH_BATCH)
 
-  constructor(parts: { store: Store; announcer: Announcer; ring: ChangeRing }) {
-    this.announcer = parts.announcer
-    this.ring = parts.ring
-    this.reader = new Prefetcher(parts.store)
+  constructor(options: { store: Store; announcer: Announcer; ring: ChangeRing }) {
+    this.announcer = options.announcer
+    this.ring = options.ring
+    this.reader = new Prefetcher(options.store)
   }
 
   /**

@@ -105,11 +105,11 @@ export class ProxiedPort {
   private readonly proxies: Networks
   private readonly header = new ProxyHeader()
 
-  constructor(parts: ProxiedPortOptions) {
-    this.options = parts
-    this.proxies = proxiesAt(parts.listener.host, parts.listener.trusted)
-    this.socket = parts.socket
-    this.virtualSockets = [new VirtualSocket(this, parts, false), new VirtualSocket(this, parts, true)]
+  constructor(options: ProxiedPortOptions) {
+    this.options = options
+    this.proxies = proxiesAt(options.listener.host, options.listener.trusted)
+    this.socket = options.socket
+    this.virtualSockets = [new VirtualSocket(this, options, false), new VirtualSocket(this, options, true)]
     this.direct = this.virtualSockets[0]
     this.group = this.virtualSockets[1]
   }
