@@ -46,7 +46,7 @@ export type UdpAnnouncer = {
 /** Retry interval. BEP 15's 15 seconds are too long for a health check. */
 const RETRY_MS = 1000
 /** A closed port fails at once. A caller that waits for a tracker to start must retry. */
-const CLOSED = 'the port is closed: nothing listens there'
+const CLOSED = 'the port is closed'
 /** Age at which the connection ID is renewed. BEP 15 lets a client use one for a minute. */
 const ID_RENEW_MS = 45_000
 const NUMWANT = 50
@@ -107,7 +107,7 @@ export async function openUdp(host: string, port: number, target = ''): Promise<
     const silent = (): AnnounceResult =>
       closed !== ''
         ? { kind: 'refused', reason: closed }
-        : { kind: 'silent', reason: `no answer in ${Math.round(timeoutMs / 100) / 10} s` }
+        : { kind: 'silent', reason: `no response in ${Math.round(timeoutMs / 100) / 10} s` }
     closed = ''
     if (connection === undefined || performance.now() - connection.at > ID_RENEW_MS) {
       const answer = await exchange({ kind: 'connect', transactionId: randomInt(2 ** 32) }, end)
@@ -116,9 +116,9 @@ export async function openUdp(host: string, port: number, target = ''): Promise<
     }
     const answer = await exchange(request(announce, connection.id, target), end)
     if (answer === undefined) return silent()
-    if (answer.kind === 'error') return { kind: 'refused', reason: `refused: ${answer.message}` }
+    if (answer.kind === 'error') return { kind: 'refused', reason: `rejected: ${answer.message}` }
     if (answer.kind !== 'announce')
-      return { kind: 'refused', reason: `answers an announce with a ${answer.kind}` }
+      return { kind: 'refused', reason: `the tracker sent a response of type ${answer.kind} to an announce` }
     const { intervalSeconds, seeders, leechers, peers } = answer
     return { kind: 'told', intervalSeconds, seeders, leechers, ports: peers.map((p) => p.port) }
   }
@@ -184,14 +184,14 @@ async function tryHttpAnnounce(url: string, timeoutMs: number): Promise<Announce
     })
     const body = new Uint8Array(await response.arrayBuffer())
     if (response.status >= 500) return `HTTP status ${response.status}`
-    if (body.length > REPLY_LIMITS.bytes) return { kind: 'refused', reason: 'the answer is too long' }
+    if (body.length > REPLY_LIMITS.bytes) return { kind: 'refused', reason: 'the response is too long' }
     const reply = strictAnnounceReply(body)
     if (reply.kind === 'malformed')
       return {
         kind: 'refused',
-        reason: `HTTP status ${response.status}, and no tracker's answer: ${reply.reason}`,
+        reason: `HTTP status ${response.status} with an invalid tracker response: ${reply.reason}`,
       }
-    if (reply.kind === 'failure') return { kind: 'refused', reason: `refused: ${reply.reason}` }
+    if (reply.kind === 'failure') return { kind: 'refused', reason: `rejected: ${reply.reason}` }
     return {
       kind: 'told',
       intervalSeconds: reply.intervalSeconds,

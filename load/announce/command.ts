@@ -16,7 +16,7 @@ const MAX_TIMEOUT_SECONDS = 600
 const RETRY_MS = 100
 /** Timeout for `stopped` announces. If one is lost, the tracker expires the peer later. */
 const STOP_TIMEOUT_MS = 1000
-const PEER_MISSING = 'answers, but not with the peer that was announced before'
+const PEER_MISSING = 'the tracker responds, but does not return the peer that was announced before'
 
 type UrlResult = { url: string; ms: number; intervalSeconds: number; seeders: number; leechers: number }
 type Failed = { url: string; reason: string }
@@ -33,16 +33,16 @@ type Endpoint = {
 export async function announceCommand(args: string[]): Promise<number> {
   const command = newCommand(
     'skep announce',
-    'Announce two peers of a new torrent; each must be told of the other.',
+    'Check a tracker: announce two peers of a new torrent and verify that each gets the other.',
   )
-    .argument('<url...>', 'udp://host:port, http://host:port/announce or https://..., as clients have it')
-    .option('--patience <seconds>', 'How long each URL has to answer as it should.', parseTimeout, 15)
-    .option('--json', 'Print JSON instead of lines.')
+    .argument('<url...>', 'Announce URL: udp://host:port, http://host:port/announce or https://host/announce.')
+    .option('--patience <seconds>', 'Time allowed for each URL to pass the check.', parseTimeout, 15)
+    .option('--json', 'Print JSON instead of text.')
   command.parse(args, { from: 'user' })
   const { patience, json } = command.opts<{ patience: number; json?: true }>()
   const urls = command.args
   const usageError =
-    urls.length > MAX_URLS ? `at most ${MAX_URLS} URLs` : urls.map(validateUrl).find((f) => f !== '')
+    urls.length > MAX_URLS ? `too many URLs; give at most ${MAX_URLS}` : urls.map(validateUrl).find((f) => f !== '')
   if (usageError) throw new UsageError(usageError)
   const print = (line: string): void => void (json || process.stdout.write(`${line}\n`))
   const outcome = await announceTo(urls, patience * 1000, Number.POSITIVE_INFINITY, print)
@@ -152,18 +152,18 @@ const peer = (infoHash: Uint8Array): Announce => ({
 
 function validateUrl(text: string): string {
   const url = URL.parse(text)
-  if (url === null) return `${text} is no URL: udp://host:port or http://host:port/announce`
+  if (url === null) return `${text} is not a URL; use udp://host:port or http://host:port/announce`
   if (!['udp:', 'http:', 'https:'].includes(url.protocol))
-    return `${text}: only udp, http and https are known`
+    return `${text} has an unsupported scheme; use udp, http or https`
   return url.protocol === 'udp:' && url.port === '' ? `${text} has no port` : ''
 }
 
 function parseTimeout(text: string): number {
   const value = Number(text)
   if (!(value > 0 && value <= MAX_TIMEOUT_SECONDS))
-    throw new InvalidArgumentError(`seconds, at most ${MAX_TIMEOUT_SECONDS}`)
+    throw new InvalidArgumentError(`It must be a number of seconds up to ${MAX_TIMEOUT_SECONDS}`)
   return value
 }
 
 const formatResult = ({ url, ms, intervalSeconds, seeders, leechers }: UrlResult): string =>
-  `${url} answers in ${rounded(ms)} ms: ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, again in ${intervalSeconds} s`
+  `${url} responds in ${rounded(ms)} ms: ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, interval ${intervalSeconds} s`

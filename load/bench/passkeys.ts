@@ -106,10 +106,10 @@ function times(): Map<string, number> {
   const judge = new UdpPasskeys(store, new Authenticator(store))
   const cases = Object.entries({
     right: passkeys[7]!,
-    'right, another one': passkeys[8]!,
+    'another valid passkey': passkeys[8]!,
     'first byte of the code wrong': wrong(4),
     'last byte of the code wrong': wrong(19),
-    'no such number': wrong(2),
+    'unknown passkey number': wrong(2),
   }).map(([name, passkey]) => {
     const inbox = new Inbox(4, 1)
     const made = datagram(passkey)
@@ -131,16 +131,16 @@ const began = performance.now()
 const accepted = tryForged()
 const seconds = (performance.now() - began) / 1000
 const stored = store.peerCount + bench.pendingCount
-print(`${forged} forged passkeys in ${seconds.toFixed(1)} s: ${accepted} let in, ${stored} peers stored`)
+print(`${forged} forged passkeys in ${seconds.toFixed(1)} s: ${accepted} accepted, ${stored} peers stored`)
 const found = times()
 const right = found.get('right')!
 for (const [name, ns] of found)
-  print(`${name}: ${ns.toFixed(0)} ns, ${(ns / right).toFixed(3)} of a right one`)
-const noise = Math.abs(found.get('right, another one')! / right - 1)
+  print(`${name}: ${ns.toFixed(0)} ns, ${(ns / right).toFixed(3)} times a valid passkey`)
+const noise = Math.abs(found.get('another valid passkey')! / right - 1)
 const apart = Math.max(...[...found.values()].map((ns) => Math.abs(ns / right - 1)))
 const equal = apart <= MAX_TIMING_DIFFERENCE + noise
 print(
-  `right and wrong differ by ${(apart * 100).toFixed(1)} %, two right ones by ${(noise * 100).toFixed(1)} %`,
+  `valid and invalid passkeys differ by ${(apart * 100).toFixed(1)} %, two valid ones by ${(noise * 100).toFixed(1)} %`,
 )
 await replica.stop()
 process.exit(accepted === 0 && stored === 0 && equal ? 0 : 1)

@@ -27,7 +27,7 @@ const ROWS: readonly Row[] = [
   { name: 'the same, limit 256 MiB', bytes: 16384, batch: 4, core: { memoryLimitBytes: 256 * MIB } },
   { name: 'the same, log kept 1 MiB', bytes: 16384, batch: 4, keepBytes: MIB },
   { name: 'the same, log kept 16 MiB', bytes: 16384, batch: 4, keepBytes: 16 * MIB },
-  { name: 'the same, one follower deaf', bytes: 16384, batch: 4, deaf: true },
+  { name: 'the same, one follower down', bytes: 16384, batch: 4, deaf: true },
   { name: '256 KiB x 1', bytes: 262144, batch: 1 },
   { name: '4 KiB x 1', bytes: 4096, batch: 1 },
   { name: '256 B x 1', bytes: 256, batch: 1 },
@@ -167,7 +167,7 @@ const simulateAll = async (slots: boolean): Promise<void> => {
 }
 
 const main = async (): Promise<void> => {
-  console.log(`three members in one instance, ${SECONDS} s a row, no I/O`)
+  console.log(`three members in one instance, ${SECONDS} s per row, no I/O`)
   console.log(
     'row                            entries/s  ratio   MB/s  memory MB  collections  longest round ms',
   )

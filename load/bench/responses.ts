@@ -103,7 +103,7 @@ const response = timed(responses, (first) => {
   for (let i = 0; i < BATCH; i++) writeRequest(i, (mixInto(3, first + i) >>> 1) % store.peerCount, 0)
   return handleBatch
 })
-if (pending.count > 0 || outbox.count < BATCH) throw new Error('peers that had joined were not known')
+if (pending.count > 0 || outbox.count < BATCH) throw new Error('peers that had joined were not found in the table')
 process.stdout.write(
-  `${store.peerCount} peers (digest ${digest(store)}): a join applied in ${join} us, an answer made in ${response} us\n`,
+  `${store.peerCount} peers (digest ${digest(store)}): ${join} us to apply a join, ${response} us to build a response\n`,
 )

@@ -38,7 +38,7 @@ const CONF = {
   learnersNext: [],
   autoLeave: false,
 }
-const PLAIN = 'plain TCP copy, thrown away'
+const PLAIN = 'plain TCP copy, discarded'
 const PIECE = Buffer.alloc(256 * 1024, 1)
 /** Baseline: Node's TLS with the replicas' cipher suite, without our transport. */
 const BARE_TLS = { ciphers: 'TLS_AES_128_GCM_SHA256', minVersion: 'TLSv1.3' } as const
@@ -64,7 +64,7 @@ const receiverOf = (more: Partial<Receiver>): Receiver => ({
   rejected: () => {},
   changed: () => {},
   onIncomingRejected: () => {},
-  stream: () => ({ code: 'malformed', message: 'not here' }),
+  stream: () => ({ code: 'malformed', message: 'not available' }),
   onQuery: async () => new Uint8Array(),
   ...more,
 })
@@ -196,7 +196,7 @@ class Steps {
     const { pauseMs, ms = now() - this.beganMs } = more
     const { user, system } = process.cpuUsage(this.cpu)
     const speed = `${(ms / 1000).toFixed(2)} s, ${(bytes / ms / 1000).toFixed(0)} MB/s`
-    const cpuCost = `${(((user + system) * 1000) / bytes).toFixed(2)} ns CPU a byte`
+    const cpuCost = `${(((user + system) * 1000) / bytes).toFixed(2)} ns of CPU per byte`
     const pause = pauseMs === undefined ? '' : `, longest pause ${pauseMs.toFixed(1)} ms`
     console.log(`${what.padEnd(34)} ${speed}, ${cpuCost}${pause}`)
     this.begin()
@@ -209,7 +209,7 @@ const showLimits = async (ports: Record<string, number>, path: string, bytes: nu
   steps.end(PLAIN, bytes)
   const pskCallback = () => ({ psk: BARE_KEY, identity: 'bare' })
   await copy(tls.connect({ ...BARE_TLS, host: '127.0.0.1', port: ports.sealed!, pskCallback }), bytes)
-  steps.end('bare TLS copy, thrown away', bytes)
+  steps.end('bare TLS copy, discarded', bytes)
   const file = await writeBulk(path)
   for (let written = 0; written < bytes; written += PIECE.length) await file.write([PIECE])
   await file.finish()
@@ -242,7 +242,7 @@ const sending = async (millions: number): Promise<void> => {
   const record = await writer.commit()
   const { bytes } = record
   console.log(
-    `${millions}M peers: ${(bytes / 1e6).toFixed(0)} MB, 50,000 joins/s meanwhile; longest pause without: ${alone.toFixed(1)} ms`,
+    `${millions}M peers: ${(bytes / 1e6).toFixed(0)} MB, under 50,000 joins/s; longest pause without a transfer: ${alone.toFixed(1)} ms`,
   )
   steps.end('snapshot taken, synced', bytes, { pauseMs: work.stop() })
 
@@ -273,7 +273,7 @@ const sending = async (millions: number): Promise<void> => {
     await new Promise((resolve) => setImmediate(resolve))
   }
   await out.end()
-  steps.end('sent over TLS, synced there', bytes, { pauseMs: work.stop() })
+  steps.end('sent over TLS, synced by the receiver', bytes, { pauseMs: work.stop() })
   steps.end('restored into its table', bytes, { ms: (await restored).restoredMs! })
   await showLimits(ports, join(dir, 'bare'), bytes)
   await worker.terminate()

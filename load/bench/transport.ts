@@ -37,10 +37,10 @@ const open = async (id: number, security: Security): Promise<End & { address: Ad
     },
     down: () => {},
     started: () => {},
-    rejected: (member, refusal) => console.error(`refused by ${member}: ${refusal.message}`),
+    rejected: (member, refusal) => console.error(`rejected by ${member}: ${refusal.message}`),
     changed: () => {},
-    onIncomingRejected: (from, reason) => console.error(`turned away ${from}: ${reason}`),
-    stream: () => ({ code: 'malformed', message: 'none here' }),
+    onIncomingRejected: (from, reason) => console.error(`rejected a connection from ${from}: ${reason}`),
+    stream: () => ({ code: 'malformed', message: 'not supported by this benchmark' }),
     onQuery: async (q) => q,
   }
   end.transport = new TcpTransport({
@@ -221,7 +221,7 @@ const bytesEach = async (
 const main = async (): Promise<void> => {
   const keys = parseKeyFile('only for measuring, thirty-two characters')
   const secured: Security = { keys: () => keys }
-  console.log(`CPU of a frame there and one back, both ends, median of ${ROUNDS} x ${PAIRS}`)
+  console.log(`CPU time of one round trip, both ends, median of ${ROUNDS} x ${PAIRS}`)
   console.log('bytes there / back      plain us   with key us   ratio')
   for (const [there, back] of [
     [60, 60],
@@ -240,7 +240,7 @@ const main = async (): Promise<void> => {
       `${name} ${p.toFixed(1).padStart(11)} ${k.toFixed(1).padStart(13)} ${(k / p).toFixed(2).padStart(7)}`,
     )
   }
-  console.log('\nbytes on a link for each, a whole cycle (append, answer, notice, answer), with key')
+  console.log('\nencrypted bytes per change on one link, for a whole cycle (append, response, commit notification, response)')
   for (const [count, what, size] of [
     [100, 'changes', CHANGE_BYTES],
     [400, 'changes', CHANGE_BYTES],
@@ -251,7 +251,7 @@ const main = async (): Promise<void> => {
     const follower = await bytesEach(secured, count, size, true)
     const line = `${count} ${what} a batch`.padEnd(28)
     console.log(
-      `${line} ${leader.toFixed(2)} from the leader's clients, ${follower.toFixed(2)} with the way to the leader`,
+      `${line} ${leader.toFixed(2)} for the leader's clients, ${follower.toFixed(2)} including forwarding from a follower`,
     )
   }
 }

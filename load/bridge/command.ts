@@ -36,29 +36,29 @@ type Options = {
 function command(): Command {
   return newCommand(
     'skep bench bridge',
-    'Speaks UDP (BEP 15) for scripts that cannot, such as those of an unmodified k6: sends what they ask for,\n' +
-      'checks every answer, and tells them what became of it. Listens on this machine only.',
+    'Send UDP tracker requests (BEP 15) for scripts that cannot use UDP, such as those of an unmodified k6.\n' +
+      'The bridge verifies every response and reports the results. It listens only on loopback.',
   )
-    .option('--port <n>', 'port of 127.0.0.1 for scripts; 0: any that is free', wholeNumber(0, 65_535), 0)
-    .option('--file <path>', 'keep port and token in this file, which BRIDGE may name, too')
-    .option('--scripts <folder>', 'write the module for scripts and the scenarios there, and end')
-    .option('--timeout <s>', 'a request without an answer for so long is lost', wholeNumber(1, 3600), 5)
-    .option('--retransmit <s>', 'sent again after s x 2^n seconds, as BEP 15 says', wholeNumber(1, 3600), 15)
-    .option('--window <n>', 'requests of a batch without a time that wait at once', wholeNumber(1, 8192), 192)
-    .option('--rate-most <n>', 'requests a second, at most', wholeNumber(1, MAX_RATE), 200_000)
-    .option('--sources <n>', 'addresses that peers have on this machine', wholeNumber(1, MAX_SOURCES), 8)
-    .option('--seed <n>', 'torrents and peers follow from it; else drawn anew', wholeNumber(0, 2 ** 31 - 1))
+    .option('--port <n>', 'Port on 127.0.0.1 for scripts. 0 picks a free port.', wholeNumber(0, 65_535), 0)
+    .option('--file <path>', 'Store the port and token in this file. The BRIDGE variable may name the file.')
+    .option('--scripts <folder>', 'Write the k6 module and scenarios to this folder, and exit.')
+    .option('--timeout <s>', 'Time after which a request without a response counts as lost.', wholeNumber(1, 3600), 5)
+    .option('--retransmit <s>', 'Retransmit after s x 2^n seconds, as in BEP 15.', wholeNumber(1, 3600), 15)
+    .option('--window <n>', 'Maximum number of outstanding requests in a batch that is not paced.', wholeNumber(1, 8192), 192)
+    .option('--rate-most <n>', 'Maximum number of requests per second.', wholeNumber(1, MAX_RATE), 200_000)
+    .option('--sources <n>', 'Number of local source addresses for the peers.', wholeNumber(1, MAX_SOURCES), 8)
+    .option('--seed <n>', 'Seed for the torrents and peers. Random by default.', wholeNumber(0, 2 ** 31 - 1))
     .option(
       '--list <n>',
-      'print the first n info_hashes of the seed, for white lists, and end',
+      "Print the seed's first n info-hashes for an allow list, and exit.",
       wholeNumber(1, MAX_LIST_LENGTH),
     )
     .addOption(
-      new Flag('--engine <name>', 'batched calls or node:dgram')
+      new Flag('--engine <name>', 'Socket implementation: batched system calls or node:dgram.')
         .choices(['auto', 'mmsg', 'dgram'])
         .default('auto'),
     )
-    .option('--i-own-this-tracker', 'trackers that are not this machine are yours to load')
+    .option('--i-own-this-tracker', 'Confirm that you may load-test trackers on other machines.')
 }
 
 const bridgeSettings = (options: Options, seed: number): LoadSettings => ({
@@ -80,7 +80,7 @@ export const newToken = (): string => randomBytes(24).toString('base64url')
 function readAddressFile(file: string | undefined): [number, string] | undefined {
   if (file === undefined || !existsSync(file)) return undefined
   const [, port, token] = /^http:\/\/127\.0\.0\.1:(\d+)#(\S+)\s*$/.exec(readFileSync(file, 'utf8')) ?? []
-  if (token === undefined) throw new UsageError(`${file} is there, and holds no address of a bridge`)
+  if (token === undefined) throw new UsageError(`${file} exists but does not contain a bridge address; choose another file`)
   return [Number(port), token]
 }
 
@@ -97,7 +97,7 @@ function writeScripts(folder: string, { file, port }: Options): number {
     filter: (path) => !NON_SCRIPT_FILES.test(path),
   })
   if (file !== undefined && readAddressFile(file) === undefined) {
-    if (port === 0) throw new UsageError('--scripts with --file needs the --port that the bridge will have')
+    if (port === 0) throw new UsageError('--scripts with --file needs --port, the port on which the bridge will listen')
     writeAddressFile(file, bridgeAddress(port, newToken()))
   }
   return OK
@@ -130,12 +130,12 @@ export async function benchBridge(args: string[]): Promise<number> {
     const address = bridgeAddress(bridge.port, token)
     if (options.file !== undefined) writeAddressFile(options.file, address)
     process.stdout.write(`export BRIDGE='${address}'\n`)
-    process.stderr.write('now run k6 with that in its environment; Ctrl-C ends the bridge\n')
+    process.stderr.write('Run k6 with this variable in its environment. Press Ctrl-C to stop the bridge.\n')
     await stopped
     await bridge.close()
     return OK
   } catch (error) {
-    printErrorLines(`the bridge does not open: ${(error as Error).message}`)
+    printErrorLines(`cannot start the bridge: ${(error as Error).message}`)
     return UNAVAILABLE
   }
 }

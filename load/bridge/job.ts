@@ -80,8 +80,8 @@ export function readJobRequest(words: Uint32Array, at: number): JobRequest | str
   const action = head & 0xff
   const numwant = head >>> 16
   const event = (head >>> 8) & 0xff
-  if (action > record.MANY_SCRAPES) return `there is no action ${action}`
-  if (event > 3) return `there is no event ${event}`
+  if (action > record.MANY_SCRAPES) return `unknown action ${action}`
+  if (event > 3) return `unknown event ${event}`
   const many = action >= record.MANY_ANNOUNCES
   const last = words[at + 7]!
   const ask: JobRequest = {
@@ -100,14 +100,14 @@ export function readJobRequest(words: Uint32Array, at: number): JobRequest | str
     hashes: many ? Math.max(1, (last >>> 16) & 0xff) : 1,
   }
   if (ask.n < 1 || ask.n > record.MAX_BATCH_REQUESTS)
-    return `a batch has from 1 to ${record.MAX_BATCH_REQUESTS} requests`
-  if (ask.torrents < 1) return 'a batch needs a torrent'
+    return `a batch must have from 1 to ${record.MAX_BATCH_REQUESTS} requests`
+  if (ask.torrents < 1) return 'a batch needs at least one torrent'
   if (ask.torrent + ask.torrents > record.MAX_TORRENTS)
-    return `torrents have numbers below ${record.MAX_TORRENTS}`
-  if (ask.peer + ask.n > record.MAX_PEERS) return `peers have numbers below ${record.MAX_PEERS}`
+    return `torrent numbers must be below ${record.MAX_TORRENTS}`
+  if (ask.peer + ask.n > record.MAX_PEERS) return `peer numbers must be below ${record.MAX_PEERS}`
   if (ask.hashes > record.MAX_SCRAPE_HASHES)
-    return `a scrape has at most ${record.MAX_SCRAPE_HASHES} info_hashes`
-  if (ask.spreadMs > record.MAX_SPREAD_MS) return `a batch takes at most ${record.MAX_SPREAD_MS} ms`
+    return `a scrape may have at most ${record.MAX_SCRAPE_HASHES} info_hashes`
+  if (ask.spreadMs > record.MAX_SPREAD_MS) return `a batch may be spread over at most ${record.MAX_SPREAD_MS} ms`
   return ask
 }
 

@@ -52,7 +52,7 @@ export class Load {
     const target = await readTarget(url)
     if (!isLocal(target) && !settings.owned)
       throw new TargetError(
-        `${target.address} is not this machine. A load on a tracker of others is an attack; if it is yours, start the bridge with --i-own-this-tracker`,
+        `${target.address} is not this machine. Load-testing another party's tracker is an attack. If the tracker is yours, start the bridge with --i-own-this-tracker`,
       )
     const path = /^\w+:\/\/[^/?]*(.*)$/.exec(url)?.[1] ?? ''
     if (path.length > MAX_PATH_LENGTH)

@@ -35,8 +35,8 @@ export async function openBridge(port: number, token: string, settings: LoadSett
     let load = loads.get(key)
     if (load !== undefined) return load
     if (loads.size >= MAX_LOADS)
-      return Promise.reject(new TargetError(`one bridge loads at most ${MAX_LOADS} trackers`))
-    if (!(crowd >= 0 && crowd < MAX_LOADS)) return Promise.reject(new TargetError('there is no such crowd'))
+      return Promise.reject(new TargetError(`one bridge can test at most ${MAX_LOADS} trackers`))
+    if (!(crowd >= 0 && crowd < MAX_LOADS)) return Promise.reject(new TargetError('unknown peer group'))
     load = Load.open(to, crowd, settings)
     loads.set(key, load)
     load.then(
@@ -201,7 +201,7 @@ function serveWebSocket(webSocket: WebSocket, load: Load): void {
     if (typeof requests === 'string') return webSocket.close(POLICY, requests)
     waiting += requests.length
     if (waiting > MAX_PENDING_RECORDS)
-      return webSocket.close(POLICY, `more than ${MAX_PENDING_RECORDS} records wait for answers`)
+      return webSocket.close(POLICY, `more than ${MAX_PENDING_RECORDS} requests are waiting for responses`)
     load.ask(requests, done)
   })
 }

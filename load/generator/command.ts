@@ -49,13 +49,13 @@ export type Options = {
 
 const numberInRange = (min: number, max: number) => (text: string) => {
   const value = Number(text)
-  if (!(value >= min && value <= max)) throw new InvalidArgumentError(`a number from ${min} to ${max}`)
+  if (!(value >= min && value <= max)) throw new InvalidArgumentError(`It must be a number from ${min} to ${max}`)
   return value
 }
 const readMix = (text: string): readonly [number, number, number] => {
   const parts = text.split(':').map(Number)
   if (parts.length !== 3 || parts.some((part) => !(part >= 0)) || parts.every((part) => part === 0))
-    throw new InvalidArgumentError('announces:scrapes:connects, such as 1000:10:1')
+    throw new InvalidArgumentError('It must have the form announces:scrapes:connects, such as 1000:10:1')
   return parts as unknown as readonly [number, number, number]
 }
 const readJoins = (text: string): number => (text === 'all' ? 1000 : wholeNumber(0, 1000)(text))
@@ -64,55 +64,55 @@ const list = (text: string): string[] => text.split(',').filter((part) => part !
 function command(): Command {
   return newCommand(
     'skep bench udp',
-    'Announces, scrapes and connects in a given mix from many sources, and verifies every answer:\n' +
-      'transaction, length, counts, and that each peer returned belongs to the swarm.',
+    'Send a mix of announces, scrapes and connects from many source addresses, and verify every response:\n' +
+      'its transaction ID, length and counts, and that each returned peer belongs to the swarm.',
   )
-    .argument('<target>', 'udp://host:port, host:port, [::1]:port or a port of this machine')
-    .option('--mix <a:s:c>', 'shares of announces, scrapes, connects', readMix, [1000, 10, 1])
+    .argument('<target>', 'udp://host:port, host:port, [::1]:port, or a local port.')
+    .option('--mix <a:s:c>', 'Ratio of announces, scrapes and connects.', readMix, [1000, 10, 1])
     .option('--torrents <n>', 'swarms', wholeNumber(1, 10_000_000), 10_000)
-    .option('--peers <n>', 'peers of the population', wholeNumber(1, MAX_PEERS), 100_000)
+    .option('--peers <n>', 'Total number of peers.', wholeNumber(1, MAX_PEERS), 100_000)
     .option(
       '--skew <x>',
-      'torrent = n x u^skew: 1 is even, 3 has a few large swarms',
+      'Skew of swarm sizes (torrent = n x u^skew). 1 is uniform; 3 gives a few large swarms.',
       numberInRange(1, 10),
       3,
     )
-    .option('--seeders <share>', 'share of peers that have everything', numberInRange(0, 1), 0.75)
-    .option('--numwant <n>', 'peers asked for', wholeNumber(0, 1000), 30)
-    .option('--joins <permille|all>', 'announces that are the first of a new peer', readJoins, 0)
-    .option('--window <n>', 'requests outstanding a source', wholeNumber(1, 1024), 24)
+    .option('--seeders <share>', 'Fraction of peers that are seeders.', numberInRange(0, 1), 0.75)
+    .option('--numwant <n>', 'Number of peers to request.', wholeNumber(0, 1000), 30)
+    .option('--joins <permille|all>', 'Fraction of announces that come from new peers.', readJoins, 0)
+    .option('--window <n>', 'Outstanding requests per source address.', wholeNumber(1, 1024), 24)
     .option(
       '--rate <n>',
-      'requests a second over all sources; 0: as fast as answers come',
+      'Requests per second over all sources. 0 sends as fast as responses arrive.',
       wholeNumber(0, 10_000_000),
       0,
     )
-    .option('--burst <n>', 'with --rate: requests that leave together', wholeNumber(1, 60), 1)
-    .option('--seconds <s>', 'measured time', numberInRange(0.1, MAX_SECONDS), 10)
-    .option('--warm <s>', 'time before it', numberInRange(0, 600), 1)
-    .option('--timeout <s>', 'an answer after this is lost', numberInRange(0.01, 60), 1)
-    .option('--no-preload', 'the tracker knows the population already (same shape and seed, same sources)')
-    .option('--no-verify', 'only count answers')
-    .option('--sources <n>', 'how many sources', wholeNumber(1, MAX_SOURCES), 8)
-    .option('--source <addresses>', 'bind to these addresses, comma separated', list)
+    .option('--burst <n>', 'With --rate: number of requests that are sent together.', wholeNumber(1, 60), 1)
+    .option('--seconds <s>', 'Duration of the measurement.', numberInRange(0.1, MAX_SECONDS), 10)
+    .option('--warm <s>', 'Warm-up time before the measurement.', numberInRange(0, 600), 1)
+    .option('--timeout <s>', 'Time after which a request without a response counts as lost.', numberInRange(0.01, 60), 1)
+    .option('--no-preload', 'Skip preloading, because the tracker already has the peers (same sizes, seed and sources).')
+    .option('--no-verify', 'Count responses without verifying them.')
+    .option('--sources <n>', 'Number of source addresses.', wholeNumber(1, MAX_SOURCES), 8)
+    .option('--source <addresses>', 'Source addresses, separated by commas.', list)
     .addOption(
-      new Flag('--engine <name>', 'batched calls or node:dgram')
+      new Flag('--engine <name>', 'Socket implementation: batched system calls or node:dgram.')
         .choices(['auto', 'mmsg', 'dgram'])
         .default('auto'),
     )
     .option(
       '--pid <pids>',
-      "the server's processes here: CPU and memory are read from /proc",
+      "Process IDs of a local tracker, to read its CPU time and memory from /proc.",
       (text) => list(text).map(wholeNumber(1, 2 ** 31)),
       [] as number[],
     )
-    .option('--seed <n>', 'population and requests follow from it', wholeNumber(0, 2 ** 31 - 1), 1)
-    .option('--json [file]', 'report as JSON, to a file or to standard output')
-    .option('--i-own-this-tracker', 'a target that is not this machine is yours to load')
+    .option('--seed <n>', 'Seed for the torrents, peers and requests.', wholeNumber(0, 2 ** 31 - 1), 1)
+    .option('--json [file]', 'Write the report as JSON to a file or to standard output.')
+    .option('--i-own-this-tracker', 'Confirm that you may load-test a tracker on another machine.')
     .addHelpText(
       'after',
-      '\nTo a tracker of ours a heavy load is a flood: start it with --flood-threshold 0.' +
-        '\nExit codes: 0 all answers true, 1 wrong or missing answers, 64 usage, 69 no answer at all.',
+      '\nSkep treats a heavy load as a flood, so start the tracker with --flood-threshold 0.' +
+        '\nExit codes: 0 all responses correct, 1 wrong or missing responses, 64 usage error, 69 no response at all.',
     )
     .exitOverride()
 }
@@ -160,7 +160,7 @@ async function load(text: string, options: Options): Promise<Report> {
   const target = await readTarget(text)
   if (!isLocal(target) && options.iOwnThisTracker !== true)
     throw new TargetError(
-      `${target.address} is not this machine. A load on a tracker of others is an attack; if it is yours, say --i-own-this-tracker`,
+      `${target.address} is not this machine. Load-testing another party's tracker is an attack. If the tracker is yours, pass --i-own-this-tracker`,
     )
   const { torrents, peers, skew, seeders, seed } = options
   const shape: Shape = { torrents, peers, skew, seeders, seed }
@@ -171,7 +171,7 @@ async function load(text: string, options: Options): Promise<Report> {
   const largest = model.start[model.largest + 1]! - model.start[model.largest]!
   if (largest > swarmLimit(homes))
     throw new TargetError(
-      `the largest swarm has ${largest} peers, these sources can be ${swarmLimit(homes)}: give more --sources, or less --skew`,
+      `the largest swarm has ${largest} peers, but these source addresses allow only ${swarmLimit(homes)}; raise --sources or lower --skew`,
     )
   const generator = new Generator(io, model, { homes, family, raw, loaded: !options.preload, seed })
   const work = workOf(options)
@@ -182,7 +182,7 @@ async function load(text: string, options: Options): Promise<Report> {
     const missing = await generator.connect(5000)
     if (missing === io.count)
       throw new NoResponseError(
-        `nothing answers connects at ${target.address} port ${target.port}. Does the tracker run, and take UDP there?`,
+        `no response to connect requests at ${target.address} port ${target.port}; check that the tracker is running and listens on this UDP port`,
       )
     let preload: Report['preload']
     const before = residentBytes(options.pid)
@@ -232,7 +232,7 @@ const workOf = (options: Options): Work => ({
 })
 
 const progressLine = (live: Progress, seconds: number): string =>
-  `${fixed(live.elapsedMs / 1000, 1)}/${seconds} s  ${short(live.answersPerSecond)} answers/s  p99 ${fixed(live.p99Ms)} ms  lost ${live.lost}  faults ${live.faults}`
+  `${fixed(live.elapsedMs / 1000, 1)}/${seconds} s  ${short(live.answersPerSecond)} responses/s  p99 ${fixed(live.p99Ms)} ms  lost ${live.lost}  faults ${live.faults}`
 
 function describe(report: Report): string {
   const { measured: m, shape } = report
@@ -241,7 +241,7 @@ function describe(report: Report): string {
     ['population', `${short(shape.torrents)} torrents, ${short(shape.peers)} peers, skew ${shape.skew}`],
   ]
   if (report.preload !== undefined)
-    rows.push(['preload', `${fixed(report.preload.seconds)} s, ${report.preload.missing} never answered`])
+    rows.push(['preload', `${fixed(report.preload.seconds)} s, ${report.preload.missing} without a response`])
   rows.push(
     ['answers/s', short(m.answersPerSecond)],
     ['announces, scrapes, connects', `${m.counts.announces}, ${m.counts.scrapes}, ${m.counts.connects}`],
@@ -255,9 +255,9 @@ function describe(report: Report): string {
   )
   if (report.work.rate > 0) rows.push(['held back (window full)', String(m.counts.heldBack)])
   if (m.cpuUs > 0) {
-    rows.push(['server CPU', `${fixed(m.cpuUs)} us an answer, ${fixed(m.serverCores)} cores`])
+    rows.push(['server CPU', `${fixed(m.cpuUs)} us per response, ${fixed(m.serverCores)} cores`])
     rows.push([
-      'by thread, us an answer',
+      'us per response by thread',
       Object.entries(m.threads)
         .map(([name, us]) => `${name} ${fixed(us)}`)
         .join(', '),
@@ -267,14 +267,14 @@ function describe(report: Report): string {
   if (report.bytesPerPeer !== undefined) rows.push(['bytes per peer', fixed(report.bytesPerPeer, 1)])
   rows.push([
     'generator',
-    `${fixed(m.generatorCores)} cores${m.generatorCores > 0.9 ? ' (it spins: look at the server to see who limits)' : ''}`,
+    `${fixed(m.generatorCores)} cores${m.generatorCores > 0.9 ? " (the generator busy-polls; check the server's CPU to find the bottleneck)" : ''}`,
   ])
   for (const kind of FAULTS) if (m.tally[kind] > 0) rows.push([`FAULT ${kind}`, String(m.tally[kind])])
   for (const kind of REMARKS) if (m.tally[kind] > 0) rows.push([`remark ${kind}`, String(m.tally[kind])])
   for (const [text, count] of Object.entries(report.errorTexts)) rows.push([`error "${text}"`, String(count)])
   rows.push([
     'verdict',
-    m.faults === 0 ? (report.work.verify ? 'every answer verified' : 'not verified') : `${m.faults} faults`,
+    m.faults === 0 ? (report.work.verify ? 'every response verified' : 'not verified') : `${m.faults} faults`,
   ])
   return table(['', ''], rows, ['left', 'left'])
 }

@@ -119,7 +119,7 @@ function sockaddr(
   at.view.setUint16(0, four === null ? AF_INET6 : AF_INET, true)
   at.view.setUint16(2, port)
   const raw = four ?? parseIPv6(address)
-  if (raw === null) throw new Error(`${address} is no numeric address`)
+  if (raw === null) throw new Error(`${address} is not a numeric IP address`)
   at.bytes.set(raw, four === null ? 8 : 4)
   return { at, size: four === null ? 28 : 16 }
 }
@@ -161,12 +161,12 @@ function openSockets(
   size.words[0] = BUFFER_BYTES
   return options.sources.map((source) => {
     const fd = libc.socket(target.family === 4 ? AF_INET : AF_INET6, SOCK_DGRAM, 0)
-    if (fd < 0) throw new Error(`no socket: errno ${errno()}`)
+    if (fd < 0) throw new Error(`cannot create a socket: errno ${errno()}`)
     libc.setsockopt(fd, SOL_SOCKET, SO_RCVBUFFORCE, size.pointer, 4)
     libc.setsockopt(fd, SOL_SOCKET, SO_SNDBUFFORCE, size.pointer, 4)
     const from = sockaddr(block, source, 0)
     if (libc.bind(fd, from.at.pointer, from.size) !== 0)
-      throw new Error(`${source} cannot be a source here: errno ${errno()}`)
+      throw new Error(`cannot bind to the source address ${source}: errno ${errno()}`)
     if (libc.connect(fd, to.at.pointer, to.size) !== 0)
       throw new Error(`${target.address} cannot be reached from ${source}: errno ${errno()}`)
     return fd

@@ -25,14 +25,14 @@ export async function readTarget(text: string): Promise<Target> {
   try {
     url = new URL(plain.includes('://') ? plain : `udp://${plain}`)
   } catch {
-    throw new TargetError(`${text} is no target: give udp://host:port, host:port or a port`)
+    throw new TargetError(`invalid target ${text}; use udp://host:port, host:port or a port`)
   }
   const port = Number(url.port)
-  if (port === 0) throw new TargetError(`${text} names no port: give udp://host:port, host:port or a port`)
+  if (port === 0) throw new TargetError(`the target ${text} has no port; use udp://host:port, host:port or a port`)
   const host = url.hostname.replace(/^\[|\]$/g, '')
   if (isIP(host) !== 0) return { address: host, port, family: isIP(host) as 4 | 6 }
   const found = await lookup(host).catch(() => undefined)
-  if (found === undefined) throw new TargetError(`${host} has no address`)
+  if (found === undefined) throw new TargetError(`cannot resolve ${host}`)
   return { address: found.address, port, family: found.family as 4 | 6 }
 }
 
@@ -62,7 +62,7 @@ export async function defaultSources(target: Target, count: number): Promise<str
     const { address } = socket.address()
     return Array.from({ length: count }, () => address)
   } catch (error) {
-    throw new TargetError(`no way from here to ${target.address}`, { cause: error })
+    throw new TargetError(`no route to ${target.address}`, { cause: error })
   } finally {
     socket.close()
   }
@@ -83,7 +83,7 @@ export async function openSources(
   const settings = { target, sources: all, answerBytes: options.answerBytes }
   const fast = options.engine === 'dgram' ? undefined : openMmsg(settings)
   if (fast === undefined && options.engine === 'mmsg')
-    throw new TargetError('batched system calls are only to be had on Linux with koffi; leave --engine out')
+    throw new TargetError('batched system calls need Linux and the koffi package; omit --engine')
   const io = fast ?? (await openDgram(settings))
   const raw = distinct.map((source) => parseIPv4(source) ?? parseIPv6(source) ?? new Uint8Array(4))
   return { io, homes: { addresses: distinct.length, sockets: all.length }, raw }

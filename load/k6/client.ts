@@ -230,7 +230,7 @@ export abstract class RequestBatcher {
     // k6 reports "context canceled" when the test ends, which is not an error.
     if (!reason.includes('context canceled')) {
       bridgeErrors.add(this.waiting.size)
-      if (!this.loggedError) console.error(`the bridge does not answer: ${reason}`)
+      if (!this.loggedError) console.error(`the bridge does not respond: ${reason}`)
       this.loggedError = true
     }
     const all = [...this.waiting.values()]

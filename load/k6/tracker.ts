@@ -70,7 +70,7 @@ export class Tracker extends RequestBatcher {
     for (let i = 0; i < TRIES && http.get(this.path('/report'), params).status === 0; i++) sleep(1)
     const { status } = await this.connect()
     if (status === 'failed') execution.test.abort(`no bridge: ${BRIDGE_HINT}`)
-    if (status !== 'answered') execution.test.abort(`${this.url} does not answer`)
+    if (status !== 'answered') execution.test.abort(`${this.url} does not respond`)
   }
 
   /** Joins the initial peers, then calls `begin`. */
@@ -94,7 +94,7 @@ export class Tracker extends RequestBatcher {
 
   /** Sets the exact metrics of the run, which the thresholds use. Call it once from `teardown`. */
   report(): void {
-    if (exact === undefined) throw new Error('report() is for teardown')
+    if (exact === undefined) throw new Error('report() may only be called in teardown')
     const { status, body } = http.get(this.path('/report'), {
       headers: this.headers,
       timeout: '10s',

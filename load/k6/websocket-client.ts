@@ -36,7 +36,7 @@ class Conversation extends RequestBatcher {
     }
     this.socket.onmessage = (message) => this.take(message!.data as unknown as ArrayBuffer)
     this.socket.onerror = (event) => this.end(String(event?.error))
-    this.socket.onclose = () => this.end('it closed the WebSocket')
+    this.socket.onclose = () => this.end('the WebSocket was closed by the other side')
   }
 
   close(): void {

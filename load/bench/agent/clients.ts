@@ -62,7 +62,7 @@ const skepOf = (name: string, root: string): Contender => ({
 
 async function findBeside(root: string): Promise<Contender> {
   if (!existsSync(join(root, 'node_modules/.bin/node')))
-    throw new Error(`${root} is no tree of ours with its packages (npm ci there)`)
+    throw new Error(`${root} is not a Skep checkout with installed packages; run npm ci there`)
   return skepOf(`${OURS}-beside`, root)
 }
 
@@ -119,7 +119,7 @@ async function findAria2(): Promise<Contender> {
 }
 
 async function findAnacrolix(): Promise<Contender> {
-  if (!hasProgram('go')) throw new Error('there is no go to build it with')
+  if (!hasProgram('go')) throw new Error('Go is needed to build it, but is not installed')
   const program = await anacrolixProgram()
   return {
     name: 'anacrolix',
@@ -136,7 +136,7 @@ async function findAnacrolix(): Promise<Contender> {
 }
 
 async function findRqbit(): Promise<Contender> {
-  if (!hasProgram('cargo')) throw new Error('there is no cargo to build it with')
+  if (!hasProgram('cargo')) throw new Error('Cargo is needed to build it, but is not installed')
   const program = await rqbitProgram()
   return {
     name: 'rqbit',

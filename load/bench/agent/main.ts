@@ -47,20 +47,20 @@ type Options = {
 
 const command = newCommand(
   'npm run bench -- agent',
-  'Measures our agent beside libtorrent and other clients, over plain TCP in a network of its own.',
+  'Compare the agent with libtorrent and other clients, over plain TCP in a private network namespace.',
 )
-  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, someOf(ROWS), DEFAULT_ROWS)
-  .option('--hostile', 'only how fast downloads are with bad peers beside an honest one, and without')
-  .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 5)
-  .option('--size <MiB>', 'of the file that moves', wholeNumber(16, 16_384), 1024)
-  .option('--only <names>', 'only these clients', someOf(CLIENT_NAMES))
-  .option('--beside <tree>', 'also another tree of ours with its packages: what has changed since')
-  .option('--save', 'keep tables and raw figures in load/results')
-  .option('--json <file>', 'results as JSON')
-  .option('--seed <n>', 'order of the rounds', wholeNumber(0), 1)
-  .option('--folder <path>', 'where the files lie; needs twice their size', TMPFS_DIR)
-  .option('--inside', 'internal: already in its own network')
-  .addHelpText('after', '\nNeeds Linux and root. Exit codes: 0 measured, 1 ours did not finish, 64 usage.')
+  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, someOf(ROWS), DEFAULT_ROWS)
+  .option('--hostile', 'Measure only the download speed with and without hostile peers.')
+  .option('--rounds <n>', 'Number of interleaved rounds.', wholeNumber(1), 5)
+  .option('--size <MiB>', 'Size of the transferred file.', wholeNumber(16, 16_384), 1024)
+  .option('--only <names>', 'Measure only these clients.', someOf(CLIENT_NAMES))
+  .option('--beside <tree>', 'Also measure another Skep checkout, for comparison.')
+  .option('--save', 'Save the tables and raw data in load/results.')
+  .option('--json <file>', 'Write the results as JSON.')
+  .option('--seed <n>', 'Seed for the order of the rounds.', wholeNumber(0), 1)
+  .option('--folder <path>', 'Directory for the files. It needs twice their size.', TMPFS_DIR)
+  .option('--inside', 'Internal: the process is already in its network namespace.')
+  .addHelpText('after', '\nNeeds Linux and root. Exit codes: 0 measured, 1 Skep did not finish, 64 usage error.')
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`)
 
@@ -103,17 +103,17 @@ async function run(options: Options): Promise<number> {
     rmSync(folder, { recursive: true, force: true })
   }
   const goals = agentGoals(results)
-  const text = [printAgents(results), printGoals(goals), ...missing.map((why) => `left out: ${why}\n`)].join(
+  const text = [printAgents(results), printGoals(goals), ...missing.map((why) => `skipped: ${why}\n`)].join(
     '',
   )
   process.stdout.write(`\n${machine()}\n${text}`)
   const result = {
-    title: 'The peer agent beside others',
+    title: 'The agent compared with other clients',
     command: invocationOf('agent'),
     text,
     raw: results,
   }
-  if (options.save === true) say(`kept in ${saveResult('agent', result)}`)
+  if (options.save === true) say(`saved in ${saveResult('agent', result)}`)
   if (options.json !== undefined)
     writeFileSync(
       options.json,
@@ -132,7 +132,7 @@ async function main(args: string[]): Promise<number> {
   const options = command.opts<Options>()
   if (options.inside === true) return run(options)
   if (!canNamespace()) {
-    printErrorLines('this needs Linux and root, for a network of its own')
+    printErrorLines('this benchmark needs Linux and root to create a network namespace')
     return 1
   }
   // Install missing clients before entering the isolated network namespace.

@@ -139,7 +139,7 @@ export async function idleRow(
       const end = performance.now() + SEEDED_MS
       while (world.tracker.seeded(place.port) < some.length) {
         if (!server.alive()) throw new Error(await server.exited)
-        if (performance.now() > end) throw new Error(`seeds ${world.tracker.seeded(place.port)} of them only`)
+        if (performance.now() > end) throw new Error(`the client seeds only ${world.tracker.seeded(place.port)} of the torrents`)
         await sleep(100)
       }
       await sleep(IDLE_SETTLE_MS)
@@ -203,7 +203,7 @@ export async function hostileRows(
   const rows: ShapeRow[] = []
   for (const way of [undefined, ...HOSTILE]) {
     const played = way === undefined ? [honest] : [honest, { way, count: HOSTILE_EACH }]
-    const name = way === undefined ? 'an honest peer alone' : `beside ${HOSTILE_EACH} of ${way}`
+    const name = way === undefined ? 'an honest peer alone' : `with ${HOSTILE_EACH} peers of type ${way}`
     rows.push(await shapeRow(name, contenders, content, { seeders: 0, leechers: 1, played }, settings))
   }
   return rows

@@ -45,7 +45,7 @@ export function printAgents(results: Results): string {
       ),
     )}\n`
   if (results.limits !== undefined)
-    text += `\nwhat this machine can do\n${table(
+    text += `\nlimits of this machine\n${table(
       ['', 'MB/s', 'CPU-s/GB'],
       results.limits.map(({ name, megabytesPerSecond, cpu }) => [
         name,

@@ -216,7 +216,7 @@ function walk<T>(all: readonly T[]): () => T | null {
 }
 
 const checkedAverageBytes = ({ requests, bytes, wrong }: Tally, name: string): number => {
-  if (wrong.length > 0) throw new Error(`${name}: ${wrong.length} wrong answers, the first: ${wrong[0]}`)
+  if (wrong.length > 0) throw new Error(`${name}: ${wrong.length} wrong responses, the first: ${wrong[0]}`)
   return Math.round(bytes / requests)
 }
 
@@ -269,15 +269,15 @@ function report(rows: readonly Row[], watched: Watching | null, asJson: boolean)
     return [name, String(bytes), us[i]!.toFixed(1), ratios[i]!.toFixed(2), ofQuery[i]!.toFixed(2)]
   })
   process.stdout.write(
-    `${table(['kept connections', 'bytes', 'CPU us', 'speed / constant', '/ by query'], cells)}\n`,
+    `${table(['keep-alive connections', 'bytes', 'CPU us', 'speed / constant', '/ by query'], cells)}\n`,
   )
   if (watched === null) return
   const { swarms, share, announces } = watched
   const percent = (part: number): string => `${(part * 100).toFixed(1)} % of a core`
   process.stdout.write(
-    `a watcher of ${swarms} swarms, ${CHANGES} of which change a second: ${percent(share)} ` +
+    `watching ${swarms} swarms with ${CHANGES} changes per second: ${percent(share)} ` +
       `(goal ${percent(WATCHING_GOAL)} ${share <= WATCHING_GOAL ? 'met' : 'missed'}), ` +
-      `beside ${percent(announces)} for the announces that change them\n`,
+      `plus ${percent(announces)} for the announces that cause the changes\n`,
   )
 }
 

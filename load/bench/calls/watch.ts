@@ -42,7 +42,7 @@ function joinOf(n: number, peer: number): string {
 async function joins(port: number, from: number, count: number, peer: number): Promise<void> {
   let n = from
   const { requests } = await drive(port, () => (n < from + count ? joinOf(n++, peer) : null), null)
-  if (requests !== count) throw new Error(`${requests} of ${count} joins were answered`)
+  if (requests !== count) throw new Error(`only ${requests} of ${count} joins got a response`)
 }
 
 /** Counts the swarms (field 3) in a stream of gRPC messages, which may be split at any byte. */

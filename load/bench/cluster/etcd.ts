@@ -83,7 +83,7 @@ export async function etcdRow(
       p99Ms: of((r) => r.p99Ms),
       failed: rows.reduce((sum, r) => sum + r.failed, 0),
     }
-    say(`etcd: ${row.putsPerSecond.toFixed(0)} puts/s, ${row.cpuUs.toFixed(0)} us a put`)
+    say(`etcd: ${row.putsPerSecond.toFixed(0)} puts/s, ${row.cpuUs.toFixed(0)} us per put`)
     return row
   } catch (error) {
     return `etcd: ${(error as Error).message}`

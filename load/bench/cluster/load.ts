@@ -59,7 +59,7 @@ export async function openLoads(
     const load = new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: seed + i })
     loads.push(load)
     const missing = await load.connect(CONNECT_MS)
-    if (missing > 0) throw new Error(`${member.name} did not answer connects`)
+    if (missing > 0) throw new Error(`${member.name} did not respond to connect requests`)
     const left = await load.preload(clusterWork(0, { window: 64, verify: true }), () => {}, PRELOAD_MS)
     if (left > 0) throw new Error(`${member.name}: ${left} peers were never acknowledged`)
   }

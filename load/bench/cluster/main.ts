@@ -40,29 +40,29 @@ type Options = {
 
 const readKeepalive = (text: string): number => {
   const ms = text.endsWith('ms') ? Number(text.slice(0, -2)) : Number(text.replace(/s$/, '')) * 1000
-  if (!(ms >= 50 && ms <= 60_000)) throw new InvalidArgumentError('a time such as 100ms or 1s')
+  if (!(ms >= 50 && ms <= 60_000)) throw new InvalidArgumentError('It must be a duration such as 100ms or 1s')
   return ms
 }
 
 const command = newCommand(
   'npm run bench -- cluster',
-  'Measures three replicas: joins, refreshes, bytes, outages, moves, transfers; see docs/performance/benchmarks.md.',
+  'Measure a cluster of three replicas: throughput, replication traffic, failover, leadership transfer and snapshot transfer. See docs/performance/benchmarks.md.',
 )
-  .option('--quick', 'two rounds, three kills')
-  .option('--full', 'a transfer of ten million peers instead of one')
-  .option('--rounds <n>', 'windows of each load', wholeNumber(1), 5)
-  .option('--kills <n>', 'kill -9 of the leader, at each keepalive', wholeNumber(1), 10)
-  .option('--keepalive <time>', 'outages at this keepalive only (default: 1s and 100ms)', readKeepalive)
-  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, someOf(ROWS), [...ROWS])
-  .option('--beside <tree>', 'joins and mix also of another tree of ours with its packages', (path) =>
+  .option('--quick', 'Run only two rounds and three kills.')
+  .option('--full', 'Transfer a snapshot of ten million peers instead of one million.')
+  .option('--rounds <n>', 'Number of measurements per load.', wholeNumber(1), 5)
+  .option('--kills <n>', 'Number of leader kills per heartbeat interval.', wholeNumber(1), 10)
+  .option('--keepalive <time>', 'Measure failover only at this heartbeat interval (default: 1s and 100ms).', readKeepalive)
+  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, someOf(ROWS), [...ROWS])
+  .option('--beside <tree>', 'Also measure the joins and mix rows with another Skep checkout.', (path) =>
     resolve(path),
   )
-  .option('--save', 'keep tables and raw figures in load/results')
-  .option('--json <file>', 'results as JSON')
-  .option('--seed <n>', 'populations follow from it', wholeNumber(0), 1)
-  .option('--folder <path>', 'where replicas keep their data (the disk that joins are synced to)')
-  .option('--priority', 'as root: raise the weight of this session on a busy machine')
-  .addHelpText('after', '\nExit codes: 0 measured, 1 a row could not be measured, 64 usage.')
+  .option('--save', 'Save the tables and raw data in load/results.')
+  .option('--json <file>', 'Write the results as JSON.')
+  .option('--seed <n>', 'Seed for the torrents and peers.', wholeNumber(0), 1)
+  .option('--folder <path>', "Directory for the replicas' data. Its disk determines the commit latency.")
+  .option('--priority', 'Raise the CPU priority of this session on a busy machine. Needs root.')
+  .addHelpText('after', '\nExit codes: 0 measured, 1 a row could not be measured, 64 usage error.')
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`)
 
@@ -116,16 +116,16 @@ async function run(options: Options): Promise<number> {
     rmSync(folder, { recursive: true, force: true })
   }
   const goals = clusterGoals(results)
-  const missing = results.missing.map((why) => `left out: ${why}\n`).join('')
+  const missing = results.missing.map((why) => `skipped: ${why}\n`).join('')
   const text = `${printCluster(results)}${printGoals(goals)}${missing}`
   process.stdout.write(`\n${machine()}\n${text}`)
   const result = {
-    title: 'What replication costs',
+    title: 'The cost of replication',
     command: invocationOf('cluster'),
     text,
     raw: results,
   }
-  if (options.save === true) say(`kept in ${saveResult('cluster', result)}`)
+  if (options.save === true) say(`saved in ${saveResult('cluster', result)}`)
   if (options.json !== undefined)
     writeFileSync(
       options.json,

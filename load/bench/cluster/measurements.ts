@@ -76,7 +76,7 @@ async function verified(cluster: LocalCluster, loads: readonly Generator[], work
   if (window.faults === 0) return
   const kinds = loads.flatMap((load) => Object.entries(load.verifier.tally).filter(([, count]) => count > 0))
   const texts = loads.flatMap((load) => [...load.errorTexts.keys()])
-  throw new Error(`wrong answers: ${kinds.map(([kind, n]) => `${kind} ${n}`).join(', ')} ${texts.join('; ')}`)
+  throw new Error(`wrong responses: ${kinds.map(([kind, n]) => `${kind} ${n}`).join(', ')} ${texts.join('; ')}`)
 }
 
 type Side = { readonly cluster: LocalCluster; readonly loads: Generator[] }
@@ -122,7 +122,7 @@ async function measureAlternately(
       await drain(loads, work, 2000)
     }
   const rows = all.map(({ rounds }) => medianRow(name, rounds))
-  settings.say(`${name}: ${rows.map(({ cpuUs }) => cpuUs.toFixed(1)).join(', ')} us an answer`)
+  settings.say(`${name}: ${rows.map(({ cpuUs }) => cpuUs.toFixed(1)).join(', ')} us per response`)
   return rows
 }
 
@@ -139,7 +139,7 @@ async function leaderAlone({ cluster, loads }: Side): Promise<Side> {
  * `maxRows` limits the number of rows.
  */
 export function joinRows(settings: ClusterSettings, maxRows = 4): Promise<LoadRow[]> {
-  settings.say('== first joins, every one committed')
+  settings.say('== joins of new peers, each committed before its response')
   const saturated = clusterWork(1000, { window: SATURATED_WINDOW })
   const fixed = { ...saturated, window: RATE_WINDOW, burst: RATE_BURST, rate: HALF_RATE }
   const measure = async (sides: readonly Side[]): Promise<LoadRow[]> => {
@@ -147,9 +147,9 @@ export function joinRows(settings: ClusterSettings, maxRows = 4): Promise<LoadRo
     const leaders = await Promise.all(sides.map(leaderAlone))
     const rows: LoadRow[] = []
     for (const [name, targets, work] of [
-      ['saturated, asked of each', sides, saturated],
+      ['saturated, sent to all replicas', sides, saturated],
       [`${HALF_RATE}/s offered to each`, sides, fixed],
-      ['saturated, asked of the leader', leaders, saturated],
+      ['saturated, sent to the leader', leaders, saturated],
       [`${HALF_RATE}/s offered to the leader`, leaders, fixed],
     ] as const) {
       const [own, beside] = await measureAlternately(name, targets, work, settings)
@@ -171,7 +171,7 @@ export type MixRow = {
 
 /** Measures the mixed workload on the cluster and on a single replica, alternately. */
 export function mixRows(settings: ClusterSettings): Promise<MixRow[]> {
-  settings.say('== mix of refreshes, joins and scrapes, beside a single replica')
+  settings.say('== mix of refreshes, joins and scrapes, compared with a single replica')
   const closed = clusterWork(0, { ...MIX, window: MIX_WINDOW })
   const fixed = { ...closed, window: RATE_WINDOW, burst: RATE_BURST, rate: MIX_RATE }
   const measure = async (sides: readonly Side[]): Promise<MixRow[]> => {
@@ -222,10 +222,10 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
       clusterWork(joinsPermille, { rate: BYTES_RATE, window: RATE_WINDOW, burst: RATE_BURST })
     const rows: BytesRow[] = []
     for (const [name, some, work, what] of [
-      ['a change, asked of the leader', leaderLoads, paced(1000), 'joins'],
-      ['a change, asked of each', loads, paced(1000), 'joins'],
-      ['a refresh, asked of the leader', leaderLoads, paced(0), 'refreshes'],
-      ['a refresh, asked of each', loads, paced(0), 'refreshes'],
+      ['change, sent to the leader', leaderLoads, paced(1000), 'joins'],
+      ['change, sent to all replicas', loads, paced(1000), 'joins'],
+      ['refresh, sent to the leader', leaderLoads, paced(0), 'refreshes'],
+      ['refresh, sent to all replicas', loads, paced(0), 'refreshes'],
     ] as const) {
       await measureCluster(cluster, some, work, { warmMs: 0, ms: 1000 })
       await drain(some, work, SETTLE_MS)
@@ -233,7 +233,7 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
       await measureCluster(cluster, some, work, { warmMs: 0, ms: settings.windowMs * 2 })
       await drain(some, work, SETTLE_MS)
       const after = await readCounters(leader)
-      if ((await cluster.leader()) !== leader) throw new Error('the leader changed in between')
+      if ((await cluster.leader()) !== leader) throw new Error('the leader changed during the measurement')
       const count = after[what] - before[what]
       const links = settings.replicas - 1
       rows.push({
@@ -243,7 +243,7 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
         linkBytes: (after.link - before.link) / count / links,
       })
       settings.say(
-        `${name}: ${rows.at(-1)!.logBytes.toFixed(1)} in the log, ${rows.at(-1)!.linkBytes.toFixed(1)} a link`,
+        `${name}: ${rows.at(-1)!.logBytes.toFixed(1)} bytes in the log, ${rows.at(-1)!.linkBytes.toFixed(1)} bytes per link`,
       )
     }
     return rows

@@ -212,7 +212,7 @@ export async function outageRow(settings: ClusterSettings, keepaliveMs: number):
       unanswered += lost
       asked += during.length
       settings.say(
-        `kill ${kill + 1} of ${settings.kills} (${leader.name}): ${joinsSilentMs.at(-1)!.toFixed(0)} ms without joins, ${silentMs.at(-1)!.toFixed(0)} ms without answers, ${lost} unanswered`,
+        `kill ${kill + 1} of ${settings.kills} (${leader.name}): ${joinsSilentMs.at(-1)!.toFixed(0)} ms without joins, ${silentMs.at(-1)!.toFixed(0)} ms without responses, ${lost} requests lost`,
       )
     }
     return { keepaliveMs, kills: settings.kills, silentMs, joinsSilentMs, unanswered, asked }
@@ -237,7 +237,7 @@ async function waitForRecovery(survivors: readonly MemberProbe[], killedMs: numb
       return quick
     })
     if (recovered && now - killedMs > RECOVERED_MS * 2) return now
-    if (now - killedMs > MAX_OUTAGE_MS) throw new Error('the survivors did not answer again')
+    if (now - killedMs > MAX_OUTAGE_MS) throw new Error('the surviving replicas did not resume responding')
   }
 }
 
@@ -257,7 +257,7 @@ export type MoveRow = {
 
 /** Measures planned leadership transfers under load. */
 export async function moveRow(settings: ClusterSettings): Promise<MoveRow> {
-  settings.say('== leadership moved on purpose')
+  settings.say('== planned leadership transfer')
   const cluster: LocalCluster = await openCluster(settings.folder, settings.replicas)
   const probe = new Probe()
   const [addedMs, longestMs, quietMs]: [number[], number[], number[]] = [[], [], []]
@@ -274,7 +274,7 @@ export async function moveRow(settings: ClusterSettings): Promise<MoveRow> {
       const startMs = performance.now()
       await leader.control('TransferLeadership', { member: to.name })
       await sleep(MOVE_MS)
-      if ((await cluster.leader()) !== to) throw new Error(`${to.name} does not lead after the move`)
+      if ((await cluster.leader()) !== to) throw new Error(`${to.name} is not the leader after the transfer`)
       await sleep(RESPONSE_TIMEOUT_MS / 2)
       const all = probe.ways.flatMap((target) => target.all)
       const waits = (fromMs: number): number[] =>
@@ -290,7 +290,7 @@ export async function moveRow(settings: ClusterSettings): Promise<MoveRow> {
       addedMs.push(Math.max(0, moving - quiet))
     }
     settings.say(
-      `${settings.moves} moves: longest wait ${median(longestMs).toFixed(0)} ms in the median, ${unanswered} unanswered`,
+      `${settings.moves} transfers: median of the max latency ${median(longestMs).toFixed(0)} ms, ${unanswered} requests lost`,
     )
     return { moves: settings.moves, asked, unanswered, addedMs, longestMs, quietMs }
   } finally {

@@ -60,7 +60,7 @@ export function clusterGoals(results: ClusterResults): Goal[] {
     goals.push(goalAtLeast("first joins / etcd's puts", best / etcd.putsPerSecond, MIN_TIMES_ETCD, 'x'))
   for (const { name, ratio } of mix)
     goals.push(
-      goalAtLeast(`mix, ${name}: answers a CPU second / a single replica's`, ratio, MIN_MIX_RATIO, 'x'),
+      goalAtLeast(`mix, ${name}: responses per CPU-second, relative to a single replica`, ratio, MIN_MIX_RATIO, 'x'),
     )
   // Use the rows in which the leader receives the requests. A request to a follower crosses a link once more.
   for (const { name, logBytes, linkBytes } of bytes.filter((row) => row.name.endsWith('the leader'))) {
@@ -71,15 +71,15 @@ export function clusterGoals(results: ClusterResults): Goal[] {
   for (const { keepaliveMs, joinsSilentMs } of outages)
     goals.push(
       goalAtMost(
-        `leader killed, keepalive ${keepaliveMs} ms: worst silence beyond detection`,
+        `leader killed, keepalive ${keepaliveMs} ms: longest outage minus the election timeout`,
         Math.max(...joinsSilentMs) - MISSED * keepaliveMs,
         OUTAGE_BEYOND_MS,
         'ms',
       ),
     )
   if (moves !== undefined) {
-    goals.push(goalAtMost('planned moves: unanswered', moves.unanswered, 0, 'requests'))
-    goals.push(goalAtMost('planned moves: worst added wait', Math.max(...moves.addedMs), MAX_MOVE_MS, 'ms'))
+    goals.push(goalAtMost('leadership transfers: lost requests', moves.unanswered, 0, 'requests'))
+    goals.push(goalAtMost('leadership transfers: max added latency', Math.max(...moves.addedMs), MAX_MOVE_MS, 'ms'))
   }
   if (transfer !== undefined) {
     const { millions, sentMBs, plainMBs, sendingPauseMs, takingPauseMs } = transfer
@@ -110,7 +110,7 @@ const loadCells = (row: LoadRow, name = row.name): string[] => [
   ...[fixed(row.clusterCores), fixed(row.generatorCores), fixed(row.p50Ms, 1), fixed(row.p99Ms, 1)],
   ...[`${fixed(row.loss * 100, 2)} %`, short(row.heldBack)],
 ]
-const OTHER = '  the other tree'
+const OTHER = '  the other checkout'
 const LOAD_HEAD = [
   ...['answers/s', 'joins/s', 'CPU us', 'CPU us/join', 'cores', 'generator', 'p50 ms', 'p99 ms', 'lost'],
   'held back',
@@ -137,7 +137,7 @@ export function printCluster(results: ClusterResults): string {
         [
           [
             ...[
-              'gRPC, 512 at once',
+              'gRPC, 512 concurrent',
               short(etcd.putsPerSecond),
               fixed(etcd.cpuUs, 0),
               fixed(etcd.clusterCores),
@@ -164,12 +164,12 @@ export function printCluster(results: ClusterResults): string {
     parts.push(
       table(
         [
-          'leader killed, ms at the others',
+          'leader killed, outage in ms',
           'kills',
           'detection',
           'joins: median',
           'worst',
-          'any answer: median',
+          'any response: median',
           'worst',
           'unanswered',
         ],
@@ -189,9 +189,9 @@ export function printCluster(results: ClusterResults): string {
     parts.push(
       table(
         [
-          'leadership moved, ms',
+          'leadership transfer, ms',
           'moves',
-          'longest wait: median',
+          'max latency: median',
           'worst',
           'before: median',
           'worst',
@@ -217,10 +217,10 @@ function joinsTable(joins: readonly LoadRow[]): string {
   const lines = [table(['first joins, three replicas', ...LOAD_HEAD], cells), '']
   for (const row of joins) {
     const threads = Object.entries(row.threads).map(([name, us]) => `${name} ${fixed(us)}`)
-    lines.push(`  ${row.name}, us an answer by thread: ${threads.join(', ')}`)
+    lines.push(`  ${row.name}, us per response by thread: ${threads.join(', ')}`)
     if (row.beside === undefined) continue
     const [cpu, p99] = [paired(row, row.beside, 'cpuUs'), paired(row, row.beside, 'p99Ms')]
-    lines.push(`    of the other tree's, round by round: CPU ${fixed(cpu)}, p99 ${fixed(p99)}`)
+    lines.push(`    relative to the other checkout, paired by round: CPU ${fixed(cpu)}, p99 ${fixed(p99)}`)
   }
   return lines.join('\n')
 }

@@ -34,26 +34,26 @@ const [FLOOD_MS, MAX_FLOOD_ROUNDS] = [1000, 3]
 
 function addTree(tree: string, trees: readonly string[] = []): string[] {
   if (isTree(tree)) return [...trees, tree]
-  throw new InvalidArgumentError('it is no tree of ours with its packages (npm ci there)')
+  throw new InvalidArgumentError('It must be a Skep checkout with installed packages; run npm ci there')
 }
 
 function readEngine(name: string): string {
   if (name === 'xdp') return name
-  throw new InvalidArgumentError('only xdp has a benchmark of its own')
+  throw new InvalidArgumentError('Only xdp has its own benchmark')
 }
 
-const command = newCommand('npm run bench -- engines', 'What an answer costs by sockets and by AF_XDP.')
-  .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 15)
-  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, someOf(ROWS), ROWS)
-  .option('--beside <tree>', 'also another tree of ours with its packages, by sockets; repeatable', addTree)
-  .option('--torrents <n>', 'in the table', wholeNumber(1), 10_000)
-  .option('--peers <n>', 'in the table', wholeNumber(1), 100_000)
-  .option('--save', 'keep tables and raw figures in load/results')
-  .option('--udp-engine <xdp>', 'changes nothing: by this option npm run bench leads here', readEngine)
-  .option('--inside <pid>', "internal: at the clients' end of the cables of this process", wholeNumber(1))
+const command = newCommand('npm run bench -- engines', 'Compare the CPU time per response of sockets and AF_XDP.')
+  .option('--rounds <n>', 'Number of interleaved rounds.', wholeNumber(1), 15)
+  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, someOf(ROWS), ROWS)
+  .option('--beside <tree>', 'Also measure another Skep checkout with sockets. Repeatable.', addTree)
+  .option('--torrents <n>', 'Number of peers in the swarm table.', wholeNumber(1), 10_000)
+  .option('--peers <n>', 'Number of peers in the swarm table.', wholeNumber(1), 100_000)
+  .option('--save', 'Save the tables and raw data in load/results.')
+  .option('--udp-engine <xdp>', 'Ignored. The rivals benchmark passes this option on.', readEngine)
+  .option('--inside <pid>', "Internal: run in the client namespace of this process's veth pairs.", wholeNumber(1))
   .addHelpText(
     'after',
-    '\nNeeds Linux 6.6, root, ip and ethtool.\nExit codes: 0 measured, 1 a wrong answer, 64 usage, 77 not to be had here.',
+    '\nNeeds Linux 6.6, root, ip and ethtool.\nExit codes: 0 measured, 1 a wrong response, 64 usage error, 77 missing prerequisite.',
   )
 
 type Options = {
@@ -89,7 +89,7 @@ async function compare(options: Options, commandLine: string): Promise<number> {
     const raw = rows.map(({ title, series }) => ({ title, series }))
     if (options.save === true)
       log(
-        `kept in ${saveResult('engines', { title: 'Sockets and AF_XDP', command: commandLine, text, raw })}`,
+        `saved in ${saveResult('engines', { title: 'Sockets and AF_XDP', command: commandLine, text, raw })}`,
       )
     const rounds = rows.flatMap(({ series }) => series.flatMap((entrant) => entrant.rounds))
     return rounds.some(({ faults }) => faults > 0) ? 1 : 0
@@ -106,7 +106,7 @@ async function* measureRows(all: readonly Entrant[], { rows, rounds }: Options):
       await kernel.saturate(WINDOW, WARM_MS, [])
       return await kernel.saturate(WINDOW, ROUND_MS, pids)
     })
-    yield { title: `Frames as from a network card, ${rounds} rounds`, table: costTable(series), series }
+    yield { title: `Raw frames, as from a network card, ${rounds} rounds`, table: costTable(series), series }
   }
   if (rows.includes('clients')) {
     const work = baseWork(NUMWANT)
@@ -127,7 +127,7 @@ async function* measureRows(all: readonly Entrant[], { rows, rounds }: Options):
   for (const honest of rows.includes('flood') ? HONEST_PER_SECOND : []) {
     const count = Math.min(rounds, MAX_FLOOD_ROUNDS)
     const series = await interleave(all, count, ({ kernel, pids }) => kernel.flood(honest, FLOOD_MS, pids))
-    const title = `${short(honest)} honest announces a second among ${short(honest * FLOOD_TIMES)} forged ones`
+    const title = `${short(honest)} honest announces per second among ${short(honest * FLOOD_TIMES)} forged ones`
     yield { title: `${title}, ${count} rounds`, table: floodTable(series), series }
   }
 }
@@ -154,7 +154,7 @@ async function main(args: string[]): Promise<number> {
   if (options.inside !== undefined)
     return await compare(options, ['npm run bench -- engines', ...args.slice(2)].join(' '))
   if (process.getuid?.() !== 0 || !hasProgram('ip') || !hasProgram('ethtool')) {
-    log('it needs Linux, root, ip (iproute2) and ethtool')
+    log('this benchmark needs Linux, root, ip (iproute2) and ethtool')
     return 77
   }
   const again = [process.execPath, fileURLToPath(import.meta.url), '--inside', String(process.pid), ...args]

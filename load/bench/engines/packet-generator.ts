@@ -131,6 +131,6 @@ export class FrameGenerator {
 
   private check(step: string, result: number): number {
     if (result >= 0) return result
-    throw new Error(`the load in the kernel: ${step} says ${getSystemErrorName(-this.calls.errno())}`)
+    throw new Error(`in-kernel packet generator: ${step} failed with ${getSystemErrorName(-this.calls.errno())}`)
   }
 }

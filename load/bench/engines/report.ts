@@ -23,7 +23,7 @@ export function costTable(series: Series): string {
       rounds === xdp ? '' : `${fixed(median(ratios))} (${fixed(low)} to ${fixed(high)})`,
     ]
   })
-  const costs = ['CPU us an answer', 'receiving', 'worker', 'answers a core']
+  const costs = ['CPU us/response', 'receiving', 'worker', 'responses/s per core']
   return table(['engine', ...costs, 'seen/s', '% lost', 'wrong', 'AF_XDP / this (95 %)'], rows)
 }
 

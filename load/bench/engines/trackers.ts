@@ -77,7 +77,7 @@ export async function startEntrant(
   const generator = new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: 1 })
   const missing = await Promise.race([generator.connect(READY_MS), server.exited])
   if (missing !== 0)
-    throw new Error(`${name}: ${typeof missing === 'string' ? missing : 'no answer to connects'}`)
+    throw new Error(`${name}: ${typeof missing === 'string' ? missing : 'no response to connect requests'}`)
   pinReceiver(cable.client, CLIENT_CORE)
   const pids = [server.pid, pinReceiver(cable.server, SERVER_CORE)]
   const left = await generator.preload({ ...baseWork(NUMWANT), window: 32 }, () => {}, PRELOAD_MS)

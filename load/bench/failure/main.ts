@@ -30,24 +30,24 @@ type Options = {
 
 const readSizes = (text: string): number[] =>
   text.split(',').map((one) => {
-    if (!['3', '5'].includes(one)) throw new InvalidArgumentError('clusters have 3 or 5 replicas')
+    if (!['3', '5'].includes(one)) throw new InvalidArgumentError('The cluster size must be 3 or 5')
     return Number(one)
   })
 
 const command = newCommand(
   'npm run bench -- failure',
-  'What clients see while a cluster is being hurt; see docs/performance/benchmarks.md.',
+  'Measure client latency during cluster faults. See docs/performance/benchmarks.md.',
 )
-  .option('--replicas <sizes>', 'clusters of so many', readSizes, [3, 5])
-  .option('--rate <n>', 'requests a second, over all clients', wholeNumber(50, 5000), 1000)
-  .option('--scenes <names>', 'only these', someOf(Object.keys(SCENES)), Object.keys(SCENES))
-  .option('--times <n>', 'each scene so often', wholeNumber(1, 100), 3)
-  .option('--keepalive <ms>', 'between keepalives; an election begins after two', wholeNumber(50, 5000), 200)
-  .option('--save', 'keep table, plots and raw figures in load/results')
-  .option('--inside <folder>', 'internal: in a network of its own')
+  .option('--replicas <sizes>', 'Cluster sizes to measure.', readSizes, [3, 5])
+  .option('--rate <n>', 'Requests per second, over all clients.', wholeNumber(50, 5000), 1000)
+  .option('--scenes <names>', 'Run only these scenarios.', someOf(Object.keys(SCENES)), Object.keys(SCENES))
+  .option('--times <n>', 'Number of runs per scenario.', wholeNumber(1, 100), 3)
+  .option('--keepalive <ms>', 'Heartbeat interval. The election timeout is two intervals.', wholeNumber(50, 5000), 200)
+  .option('--save', 'Save the table, plots and raw data in load/results.')
+  .option('--inside <folder>', 'Internal: the process is already in its network namespace.')
   .addHelpText(
     'after',
-    '\nEach replica has a host of its own: this needs root.\nExit codes: 0 measured, 1 a wrong answer or a cluster that did not heal, 64 usage, 77 no root.',
+    '\nNeeds root, because each replica gets its own network namespace.\nExit codes: 0 measured, 1 a wrong response or a cluster that did not recover, 64 usage error, 77 not root.',
   )
 
 const log = (line: string): void => void process.stderr.write(`${line}\n`)
@@ -57,7 +57,7 @@ async function run(options: Options, commandLine: string): Promise<number> {
   const { hosts, sources } = await testNetwork(true, maxReplicas, CLIENTS)
   const results: BenchmarkResult[] = []
   for (const count of options.replicas) {
-    log(`== ${count} replicas, ${options.rate} requests a second`)
+    log(`== ${count} replicas, ${options.rate} requests per second`)
     const folder = join(options.inside!, `of-${count}`)
     mkdirSync(folder)
     const { scenes, times, rate, keepalive: keepaliveMs } = options
@@ -80,8 +80,8 @@ async function run(options: Options, commandLine: string): Promise<number> {
     const pictures = Object.fromEntries(
       results.map((one) => [`failure-${one.replicas}.svg`, plotTimeline(one)]),
     )
-    const title = 'What clients see while a cluster is being hurt'
-    log(`kept in ${saveResult('failure', { title, command: commandLine, text, raw: results, pictures })}`)
+    const title = 'Client latency during cluster faults'
+    log(`saved in ${saveResult('failure', { title, command: commandLine, text, raw: results, pictures })}`)
   }
   return results.some(({ wrong }) => wrong.length > 0) ? 1 : 0
 }
@@ -94,7 +94,7 @@ async function main(args: string[]): Promise<number> {
   if (options.inside !== undefined)
     return run(options, commandLine.filter((arg) => arg !== '--inside').join(' '))
   if (!canNamespace()) {
-    log('each replica gets a host of its own, which needs root and ip(8)')
+    log('this benchmark needs root and ip(8) to give each replica a network namespace')
     return 77
   }
   const folder = mkdtempSync(join(tmpdir(), 'skep-failure-'))

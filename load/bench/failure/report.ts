@@ -8,7 +8,7 @@ import { SCENES } from './scenarios.ts'
 
 const HEAD = [
   ...['while', 'asked', 'unanswered', 'p50 ms', 'p99 ms', 'longest ms'],
-  ...['silent ms', 'worst', 'missed after', 'and on top'],
+  ...['outage ms', 'worst', 'detected after', 'recovery'],
 ]
 const whole = (value: number): string => (Number.isFinite(value) ? value.toFixed(0) : '')
 
@@ -36,9 +36,9 @@ export function printFailures(courses: readonly BenchmarkResult[]): string {
     .map(({ replicas, clients, rate, keepaliveMs, acts, checked, wrong }) => {
       const rows = [...Map.groupBy(acts, ({ scene }) => scene)].map(([scene, list]) => row(scene, list))
       return [
-        `\n${replicas} replicas, ${rate} requests a second from ${clients} clients, keepalive ${keepaliveMs} ms`,
+        `\n${replicas} replicas, ${rate} requests per second from ${clients} clients, keepalive ${keepaliveMs} ms`,
         table(HEAD, rows),
-        `${checked} answers checked, ${wrong.length} wrong`,
+        `${checked} responses checked, ${wrong.length} wrong`,
         ...wrong,
         '',
       ].join('\n')
@@ -67,7 +67,7 @@ export function plotTimeline({ replicas, acts }: BenchmarkResult): string {
     fromMs += seconds.length * 1000
   }
   return linePlot({
-    title: `A cluster of ${replicas} while it is being hurt`,
+    title: `A cluster of ${replicas} replicas during faults`,
     unit: 'requests/s',
     across: 'seconds',
     marks,

@@ -96,7 +96,7 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
     replicas.begin(hosts.length)
     await client.open(options.sources)
     const healed = async (): Promise<void> => {
-      await until('all replicas answer', HEAL_MS, async () => {
+      await until('all replicas respond', HEAL_MS, async () => {
         assertNoneExited(replicas)
         return (await serving(replicas)) && ready.size === hosts.length
       })
@@ -109,7 +109,7 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
         outcomes.length = 0
         const act = await one(name, { replicas, client, healed, outcomes })
         acts.push(act)
-        say(`${SCENES[name]!.text}: ${act.noticed.unanswered} of ${act.noticed.asked} unanswered`)
+        say(`${SCENES[name]!.text}: ${act.noticed.unanswered} of ${act.noticed.asked} requests got no response`)
       }
   } finally {
     load.stop()

@@ -43,7 +43,7 @@ export const SCENES: Readonly<Record<string, Scene>> = {
     play: (context) => killed(context, [context.leader]),
   },
   pause: {
-    text: 'a follower stands still',
+    text: 'a follower is frozen',
     losesLeader: false,
     async play({ followers: [one], mark }) {
       mark(`${one!.name} paused`)
@@ -52,14 +52,14 @@ export const SCENES: Readonly<Record<string, Scene>> = {
       await sleep(FAULT_MS)
       one!.program.kill('SIGCONT')
       one!.trouble = undefined
-      mark(`${one!.name} goes on`)
+      mark(`${one!.name} resumed`)
     },
   },
   cut: {
-    text: 'the leader is cut off',
+    text: 'the leader is partitioned',
     losesLeader: true,
     async play({ replicas, leader, mark }) {
-      mark(`${leader.name} cut off`)
+      mark(`${leader.name} partitioned`)
       leader.trouble = 'cut'
       await replicas.cut([leader], 'both')
       await sleep(FAULT_MS)
@@ -83,7 +83,7 @@ export const SCENES: Readonly<Record<string, Scene>> = {
     },
   },
   rolling: {
-    text: 'each is stopped and started, as in an upgrade',
+    text: 'rolling restart',
     losesLeader: false,
     async play({ replicas, leader, followers, mark, healed }) {
       for (const each of [...followers, leader]) {
@@ -95,7 +95,7 @@ export const SCENES: Readonly<Record<string, Scene>> = {
     },
   },
   majority: {
-    text: 'all but one are killed',
+    text: 'all replicas but one are killed',
     losesLeader: true,
     play: (context) => killed(context, [context.leader, ...context.followers.slice(1)]),
   },

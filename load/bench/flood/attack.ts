@@ -13,11 +13,11 @@ export const KINDS = {
   connects: 'connects',
   swarm: 'joins of new peers in one torrent',
   torrents: 'joins of new peers over all torrents',
-  new: 'joins that make new torrents',
+  new: 'joins that create new torrents',
   network: 'joins of new peers from one /24',
   refreshes: 'announces of the same peers',
   scrapes: 'scrapes of 20 torrents',
-  http: 'scrapes of 60 torrents by HTTP',
+  http: 'scrapes of 60 torrents over HTTP',
 } as const
 export type Kind = keyof typeof KINDS
 

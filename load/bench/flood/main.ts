@@ -56,17 +56,17 @@ type Options = {
 
 const command = newCommand(
   'npm run bench -- flood',
-  'What honest clients notice of a flood, beside other trackers; see docs/performance/benchmarks.md.',
+  'Measure the latency and loss of honest clients during a flood, compared with other trackers. See docs/performance/benchmarks.md.',
 )
-  .option('--seconds <n>', 'of each flood', wholeNumber(1, 600), 5)
-  .option('--announces <n>', 'honest ones in each flood, at least: it lasts longer then', wholeNumber(0), 0)
-  .option('--kinds <names>', 'only these floods', someOf(Object.keys(KINDS)), Object.keys(KINDS) as Kind[])
-  .option('--only <names>', 'only these trackers', someOf(SERVER_NAMES))
-  .option('--seed <n>', 'who asks what follows from it', wholeNumber(0), 1)
-  .option('--save', 'keep the table and raw figures in load/results')
-  .option('--priority', 'as root: raise the weight of this session on a busy machine')
-  .option(PINNED, 'internal: already on its core')
-  .addHelpText('after', '\nExit codes: 0 measured, 1 ours missed a goal, 64 usage.')
+  .option('--seconds <n>', 'Duration of each flood.', wholeNumber(1, 600), 5)
+  .option('--announces <n>', 'Minimum number of honest requests per flood. A flood is extended to reach it.', wholeNumber(0), 0)
+  .option('--kinds <names>', 'Run only these floods.', someOf(Object.keys(KINDS)), Object.keys(KINDS) as Kind[])
+  .option('--only <names>', 'Measure only these trackers.', someOf(SERVER_NAMES))
+  .option('--seed <n>', 'Seed for the requests.', wholeNumber(0), 1)
+  .option('--save', 'Save the table and raw data in load/results.')
+  .option('--priority', 'Raise the CPU priority of this session on a busy machine. Needs root.')
+  .option(PINNED, 'Internal: the process is already pinned to its core.')
+  .addHelpText('after', '\nExit codes: 0 measured, 1 Skep missed a goal, 64 usage error.')
 
 type Row = {
   readonly name: string
@@ -181,13 +181,13 @@ async function measureTracker(running: Running, model: Model, options: Options, 
   const speaksHttp = running.name !== 'aquatic' && running.name !== ECHO
   const work = async (): Promise<Row[]> => {
     const silent = (await honest.connect(CONNECT_MS)) + (await honest.join(CONNECT_MS))
-    if (silent > 0) log(`${running.name}: ${silent} connects and joins were never answered`)
+    if (silent > 0) log(`${running.name}: ${silent} connects and joins got no response`)
     // Warm up first. JIT compilation and leftover work from the joins distort the first seconds.
     await honest.most(WARM_MS)
     const capacity = await honest.most(CAPACITY_MS)
     const rate = Math.round((capacity * SHARE) / (TIMES + 1))
     log(
-      `${running.name}: ${short(capacity)} answers/s at most; honest ${short(rate)}/s, flood ${short(rate * TIMES)}/s`,
+      `${running.name}: capacity ${short(capacity)} responses/s; honest ${short(rate)}/s, flood ${short(rate * TIMES)}/s`,
     )
     for (const kind of options.kinds) {
       if (kind === 'http' && !speaksHttp) continue
@@ -247,7 +247,7 @@ async function run(options: Options): Promise<number> {
   const log = (line: string): void => void process.stderr.write(`${line}\n`)
   const only = options.only ?? [ECHO, OURS, 'opentracker', 'aquatic']
   const { contenders, missing } = await findContenders({ build: false, only })
-  for (const why of missing) log(`left out: ${why}`)
+  for (const why of missing) log(`skipped: ${why}`)
   const model = buildModel({ torrents: 10_000, peers: 10_000, skew: 3, seeders: 0.75, seed: options.seed })
   const folder = mkdtempSync(join(tmpdir(), 'skep-flood-'))
   const rows: Row[] = []
@@ -273,11 +273,11 @@ async function run(options: Options): Promise<number> {
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
-  const lines = [table(HEAD, rows.map(cells), ['left', 'left']), ...missing.map((why) => `left out: ${why}`)]
+  const lines = [table(HEAD, rows.map(cells), ['left', 'left']), ...missing.map((why) => `skipped: ${why}`)]
   const text = lines.join('\n')
   process.stdout.write(`${machine()}\n${text}\n`)
   const result = { title: 'Honest clients in a flood', command: invocationOf('flood'), text, raw: rows }
-  if (options.save === true) log(`kept in ${saveResult('flood', result)}`)
+  if (options.save === true) log(`saved in ${saveResult('flood', result)}`)
   return rows.every((row) => row.name !== OURS || row.again || reached(row)) ? 0 : 1
 }
 

@@ -44,7 +44,7 @@ export class Crowd {
   /** `bufferBytes` is the receive buffer size. Responses beyond it are dropped. */
   constructor(port: number, bufferBytes: number) {
     const calls = openCalls()
-    if (calls === undefined) throw new Error('many sources need Linux with koffi')
+    if (calls === undefined) throw new Error('sending from many source addresses needs Linux and the koffi package')
     this.calls = calls
     const { libc, block } = calls
     const slots = block(BATCH * OUT_BYTES)

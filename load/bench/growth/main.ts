@@ -42,13 +42,13 @@ type Options = { most: number; rounds: number; save?: boolean; folder?: string; 
 
 const command = newCommand(
   'npm run bench -- growth',
-  'Answers, memory and disk from 10,000 peers on, and joins of 1 to 7 replicas; see docs/performance/sizing.md.',
+  'Measure throughput, memory and disk use by table size, and joins by cluster size. See docs/performance/sizing.md.',
 )
-  .option('--most <peers>', 'no larger populations', wholeNumber(10_000), 50_000_000)
-  .option('--rounds <n>', 'of each', wholeNumber(1), 3)
-  .option('--folder <path>', 'where servers keep their data')
-  .option('--save', 'keep tables, plots and raw figures in load/results')
-  .option(PINNED, 'internal: already on its core')
+  .option('--most <peers>', 'Largest table size to measure.', wholeNumber(10_000), 50_000_000)
+  .option('--rounds <n>', 'Number of rounds per measurement.', wholeNumber(1), 3)
+  .option('--folder <path>', "Directory for the trackers' data.")
+  .option('--save', 'Save the tables, plots and raw data in load/results.')
+  .option(PINNED, 'Internal: the process is already pinned to its core.')
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`)
 
@@ -161,14 +161,14 @@ async function run(options: Options): Promise<number> {
       'torrents',
       'answers/s',
       'CPU us',
-      'a join us',
+      'us/join',
       'bytes/peer',
       'log MiB',
       'snapshot MiB',
     ]
     const text = [
       table(head, [...sizes, ...shapes].map(rowOf)),
-      `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes a peer; farthest from it: ${short(line.bend.peers)} peers, ${(line.bend.share * 100).toFixed(0)} %\n`,
+      `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes per peer; largest deviation from this fit: ${(line.bend.share * 100).toFixed(0)} % at ${short(line.bend.peers)} peers\n`,
       table(
         ['replicas', 'first joins/s', 'CPU us, all', 'p99 ms'],
         joins.map(([n, rate, us, ms]) => [String(n), short(rate), fixed(us, 1), fixed(ms, 1)]),
@@ -179,15 +179,15 @@ async function run(options: Options): Promise<number> {
     if (options.save === true) {
       const points = sizes.map(({ peers, cpuUs }) => [Math.log10(peers), cpuUs] as const)
       const picture = linePlot({
-        title: 'What an answer costs as the table grows',
+        title: 'CPU time per response by table size',
         unit: 'CPU us',
         across: 'peers, powers of ten',
-        series: [{ name: 'an answer', points }],
+        series: [{ name: 'response', points }],
       })
       const raw = { sizes, shapes, joins, line }
       const pictures = { 'growth.svg': picture }
       say(
-        `kept in ${saveResult('growth', { title: 'How a tracker grows', command: invocationOf('growth'), text, raw, pictures })}`,
+        `saved in ${saveResult('growth', { title: 'Resource use by table size', command: invocationOf('growth'), text, raw, pictures })}`,
       )
     }
     return [...sizes, ...shapes].some(({ failed }) => failed !== undefined) ? 1 : 0

@@ -183,13 +183,13 @@ async function preload(tracker: Target, requests: readonly string[]): Promise<nu
   n = 0
   const checked = await drive(tracker.port, () => requests[n++] ?? null, checkResponse)
   const wrong = [...joins.wrong, ...checked.wrong]
-  if (wrong.length > 0) throw new Error(`${wrong.length} wrong answers, the first: ${wrong[0]}`)
+  if (wrong.length > 0) throw new Error(`${wrong.length} wrong responses, the first: ${wrong[0]}`)
   const peers = checked.peers / checked.requests
-  process.stderr.write(`${checked.requests} answers checked, ${peers.toFixed(1)} peers each\n`)
+  process.stderr.write(`${checked.requests} responses checked, ${peers.toFixed(1)} peers each\n`)
   return Math.round(110 + 6 * peers)
 }
 
-const MODE_LABELS = { tls: 'TLS', 'tls, fresh': 'TLS, a connection each' } as const
+const MODE_LABELS = { tls: 'TLS', 'tls, fresh': 'TLS, one connection per request' } as const
 
 function report(rounds: ReadonlyMap<Target, readonly Round[]>, generator: string, json: boolean): void {
   const rows = [...rounds].map(([{ name, by }, all]) => ({
@@ -211,10 +211,10 @@ function report(rounds: ReadonlyMap<Target, readonly Round[]>, generator: string
     (rows[i | 1]!.microseconds / row.microseconds).toFixed(2),
   ])
   process.stdout.write(
-    `${table(['announce by HTTP, keep-alive', 'answers/s', 'CPU us', 'speed / constant'], cells)}\n`,
+    `${table(['HTTP announce, keep-alive', 'answers/s', 'CPU us', 'speed / constant'], cells)}\n`,
   )
   process.stdout.write(
-    `goal: at most ${GOAL_MICROSECONDS} us CPU an announce: ${met ? 'met' : 'missed'} (medians; load by ${generator})\n`,
+    `goal: at most ${GOAL_MICROSECONDS} us of CPU per announce: ${met ? 'met' : 'missed'} (medians; load from ${generator})\n`,
   )
 }
 

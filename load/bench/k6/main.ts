@@ -38,19 +38,19 @@ type Variant = {
 /** GOGC settings for k6: infrequent collection for speed, and frequent collection for thousands of VUs. */
 const [GC_RARELY, GC_OFTEN] = [{ GOGC: '400' }, { GOGC: '25' }]
 const VARIANTS: readonly Variant[] = [
-  { name: 'one an iteration', script: 'cost', vus: 10, env: { WAY: 'iteration', ...GC_RARELY }, goal: 3000 },
-  { name: '60 in a turn', script: 'cost', vus: 4, env: { WAY: 'coalesced', ...GC_RARELY }, goal: 25_000 },
+  { name: 'one per iteration', script: 'cost', vus: 10, env: { WAY: 'iteration', ...GC_RARELY }, goal: 3000 },
+  { name: '60 per iteration', script: 'cost', vus: 4, env: { WAY: 'coalesced', ...GC_RARELY }, goal: 25_000 },
   { name: 'batches, quantiles', script: 'cost', vus: 4, env: { WAY: 'quantiles' }, goal: 150_000 },
-  { name: 'batches, each a sample', script: 'cost', vus: 4, env: { WAY: 'samples' }, goal: 60_000 },
+  { name: 'batches, one sample per request', script: 'cost', vus: 4, env: { WAY: 'samples' }, goal: 60_000 },
   {
-    name: 'conversation, one',
+    name: 'WebSocket, one at a time',
     script: 'cost-websocket',
     vus: 10,
     env: { TOGETHER: '1', ...GC_RARELY },
     goal: 6000,
   },
   {
-    name: 'conversation, 60',
+    name: 'WebSocket, 60 at a time',
     script: 'cost-websocket',
     vus: 4,
     env: { TOGETHER: '60', ...GC_RARELY },
@@ -119,7 +119,7 @@ async function measure(
     const deadline = performance.now() + START_TIMEOUT_MS
     while ((await report()).waits.announce.count < filled + 10 * variant.vus) {
       if (script.exitCode !== null || performance.now() > deadline)
-        throw new Error(`${variant.name}: k6 does not begin; see k6 run load/k6/${variant.script}.ts`)
+        throw new Error(`${variant.name}: k6 did not start; try k6 run load/k6/${variant.script}.ts`)
       await sleep(100)
     }
     await sleep(1000)
@@ -181,7 +181,7 @@ function describe(rows: readonly Row[]): string {
   })
   const head = [
     'announces',
-    'a CPU second',
+    'per CPU-second',
     'goal',
     'k6 us',
     'bridge us',
@@ -194,8 +194,8 @@ function describe(rows: readonly Row[]): string {
 }
 
 async function main(args: string[]): Promise<number> {
-  const program = newCommand('npm run bench -- k6', 'What announces cost k6 and the bridge, a CPU second.')
-    .option('--seconds <s>', 'measured for each way', wholeNumber(1, 30), 5)
+  const program = newCommand('npm run bench -- k6', 'Measure the announces per CPU-second of k6 and the bridge.')
+    .option('--seconds <s>', 'Measured time per variant.', wholeNumber(1, 30), 5)
     .option(
       '--only <text>',
       'Measure only the variants whose name contains this text.',
@@ -239,12 +239,12 @@ async function main(args: string[]): Promise<number> {
   process.stdout.write(`${text}\n`)
   if (only === '') {
     const page = saveResult('k6', {
-      title: 'What an announce costs k6 and the bridge',
+      title: 'CPU time per announce in k6 and the bridge',
       command: `npm run bench -- k6 --seconds ${seconds}`,
       text: `${versionOf(k6)}; load of the machine: ${fixed(loadavg()[0]!, 1)}\n\n${text}`,
       raw: rows,
     })
-    process.stdout.write(`kept in ${page}\n`)
+    process.stdout.write(`saved in ${page}\n`)
   }
   return OK
 }

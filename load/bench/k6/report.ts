@@ -34,11 +34,11 @@ export function describe(summary: Summary): string {
 }
 
 const VERDICTS: Record<number, string> = {
-  0: 'all thresholds hold',
+  0: 'all thresholds passed',
   99: 'thresholds failed',
-  [ABORTED]: 'stopped at once, there is no answer',
+  [ABORTED]: 'aborted because the tracker does not respond',
 }
-const verdict = ({ exitCode }: Summary): string => VERDICTS[exitCode] ?? `k6 ended with ${exitCode}`
+const verdict = ({ exitCode }: Summary): string => VERDICTS[exitCode] ?? `k6 exited with ${exitCode}`
 
 /** Returns one row per threshold, failed ones first. In k6's export, `true` means failed. */
 function thresholdRows({ metrics }: Summary): string[][] {
@@ -115,7 +115,7 @@ function udpPlots({ lines, lineSeconds }: Report): string[] {
     lines.map((line) => [line.at, read(line)])
   return [
     linePlot({
-      title: 'Requests a second',
+      title: 'Requests per second',
       unit: '1/s',
       width: PLOT_WIDTH,
       across: 'seconds',
@@ -126,7 +126,7 @@ function udpPlots({ lines, lineSeconds }: Report): string[] {
       ],
     }),
     linePlot({
-      title: 'Announces wait for their answers',
+      title: 'Announce latency',
       unit: 'ms',
       width: PLOT_WIDTH,
       across: 'seconds',

@@ -41,30 +41,30 @@ const names = (): string[] =>
 function readDuration(text: string): number {
   const [, count, unit = 's'] = /^(\d+)([smh])?$/.exec(text) ?? []
   const seconds = Number(count) * { s: 1, m: 60, h: 3600 }[unit as 's']
-  if (!(seconds >= 1 && seconds <= 86_400)) throw new InvalidArgumentError('a time such as 60s, 5m or 1h')
+  if (!(seconds >= 1 && seconds <= 86_400)) throw new InvalidArgumentError('It must be a duration such as 60s, 5m or 1h')
   return seconds
 }
 
 function command(): Command {
   return newCommand(
     'npm run k6 --',
-    'Loads a tracker with k6, an unmodified one, and checks what it answers.',
+    'Load-test a tracker with an unmodified k6, and verify its responses.',
   )
     .argument('[scenario]', names().join(', '))
-    .option('--target <url>', 'the tracker; without it the one that skep start runs here')
-    .option('--duration <time>', 'such as 60s or 5m', readDuration, 30)
+    .option('--target <url>', 'The tracker to test. By default, the one that skep start runs on this machine.')
+    .option('--duration <time>', 'Duration, such as 60s or 5m.', readDuration, 30)
     .option(
       '--rate <n>',
-      'announces a second; each scenario has its own usual one',
+      'Announces per second. Each scenario has its own default.',
       wholeNumber(1, 1_000_000),
     )
-    .option('--p99 <ms>', 'threshold for 99 % of the announces', wholeNumber(1, 60_000))
-    .option('--timeout <s>', 'a request without an answer for so long is lost', wholeNumber(1, 60), 5)
-    .option('--seed <n>', 'torrents and peers follow from it; 0: drawn anew', wholeNumber(0, 2 ** 31 - 1), 0)
-    .option('--report <folder>', 'where the summary goes', 'k6-results')
-    .option('--get', 'fetch k6 with micromamba if it is not here')
-    .option('--build', 'build k6 with Go if it is not here, which takes minutes')
-    .option('--i-own-this-tracker', 'a tracker that is not this machine is yours to load')
+    .option('--p99 <ms>', 'Threshold for the 99th percentile of announce latency.', wholeNumber(1, 60_000))
+    .option('--timeout <s>', 'Time after which a request without a response counts as lost.', wholeNumber(1, 60), 5)
+    .option('--seed <n>', 'Seed for the torrents and peers. 0 picks a random seed.', wholeNumber(0, 2 ** 31 - 1), 0)
+    .option('--report <folder>', 'Directory for the summary.', 'k6-results')
+    .option('--get', 'Install k6 with micromamba if it is missing.')
+    .option('--build', 'Build k6 with Go if it is missing. This takes minutes.')
+    .option('--i-own-this-tracker', 'Confirm that you may load-test a tracker on another machine.')
 }
 
 async function main(args: string[]): Promise<number> {
@@ -78,9 +78,9 @@ async function main(args: string[]): Promise<number> {
   if (failed !== undefined) return exitWith(failed, UNAVAILABLE)
   const k6 = findK6()
   if (k6 === undefined) return exitWith(HOW_TO_GET_K6, UNAVAILABLE)
-  if (scenario === undefined && get) return exitWith(`k6 is here: ${k6}`, 0)
+  if (scenario === undefined && get) return exitWith(`k6 is installed at ${k6}`, 0)
   if (scenario === undefined || !names().includes(scenario))
-    return exitWith(`name a scenario: ${names().join(', ')}`, USAGE)
+    return exitWith(`specify a scenario: ${names().join(', ')}`, USAGE)
   return await run(k6, scenario, options)
 }
 
@@ -115,7 +115,7 @@ async function run(k6: string, scenario: string, options: Options): Promise<numb
     const udp = bridge.loads()[0]?.report()
     const summary: Summary = {
       scenario,
-      target: target ?? 'the tracker of this machine',
+      target: target ?? 'the local tracker',
       exitCode,
       at: new Date().toISOString(),
       metrics: readMetrics(exported),
@@ -126,7 +126,7 @@ async function run(k6: string, scenario: string, options: Options): Promise<numb
     writeFileSync(`${file}.json`, `${JSON.stringify(summary, null, 2)}\n`)
     writeFileSync(`${file}.txt`, describe(summary))
     writeFileSync(`${file}.html`, renderPage(summary))
-    process.stdout.write(`\n${describe(summary)}\nas a page: ${file}.html\n`)
+    process.stdout.write(`\n${describe(summary)}\nHTML report: ${file}.html\n`)
     return exitCode
   } finally {
     await bridge.close()

@@ -64,11 +64,11 @@ export function goals(results: Results): Goal[] {
     const ours = find(row.standings, OURS)
     if (key !== 'large')
       list.push(
-        goalAtMost(`${row.name}: over the echo`, ours?.overEchoUs ?? Number.NaN, MAX_OVER_ECHO_US[key], 'us'),
+        goalAtMost(`${row.name}: CPU above the echo server`, ours?.overEchoUs ?? Number.NaN, MAX_OVER_ECHO_US[key], 'us'),
       )
     list.push(
       goalAtLeast(
-        `${row.name}: speed of the echo`,
+        `${row.name}: speed relative to the echo server`,
         ours?.speedOfEcho ?? Number.NaN,
         MIN_SPEED_OF_ECHO[key],
         'x',
@@ -89,7 +89,7 @@ export function goals(results: Results): Goal[] {
     const ours = find(row.standings, OURS)
     list.push(
       goalAtLeast(
-        `${row.name}: speed of the echo`,
+        `${row.name}: speed relative to the echo server`,
         ours?.speedOfEcho ?? Number.NaN,
         MIN_FIXED_RATE_SPEED,
         'x',
@@ -107,14 +107,14 @@ export function goals(results: Results): Goal[] {
         `${row.name}: memory`,
         row.bytesPerPeer,
         row.name.endsWith('on') ? MAX_PEER_BYTES_WITH_DETAILS : off,
-        'bytes a peer',
+        'bytes per peer',
       ),
     )
   }
   if (results.joins !== undefined) list.push(...joinGoals(results.joins))
   if (Array.isArray(results.scaling))
     for (const { workers, timesOne } of results.scaling)
-      list.push(goalAtLeast(`${workers} workers: speed a core`, timesOne / workers, MIN_SCALING, 'x'))
+      list.push(goalAtLeast(`${workers} workers: speed per core`, timesOne / workers, MIN_SCALING, 'x'))
   return list
 }
 

@@ -45,26 +45,26 @@ type Options = {
 
 const command = newCommand(
   'npm run bench -- rivals',
-  'Measures ours beside the physical limit and other trackers; see docs/performance/benchmarks.md.',
+  'Compare UDP throughput with an echo server and other trackers. See docs/performance/benchmarks.md.',
 )
-  .option('--quick', 'two minutes: the hot shape, fixed rates, joins and memory, few rounds')
-  .option('--full', 'also ten million peers')
-  .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 7)
-  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, someOf(ROWS), [...ROWS])
-  .option('--only <names>', 'only these contenders', someOf(SERVER_NAMES))
+  .option('--quick', 'Run for about two minutes: a few rounds of the hot, fixed, joins and memory rows.')
+  .option('--full', 'Also measure ten million peers.')
+  .option('--rounds <n>', 'Number of interleaved rounds.', wholeNumber(1), 7)
+  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, someOf(ROWS), [...ROWS])
+  .option('--only <names>', 'Measure only these trackers.', someOf(SERVER_NAMES))
   .option(
     '--beside <tree>',
-    'also another version of ours with its packages; repeatable',
+    'Also measure another Skep checkout. Repeatable.',
     (tree, trees: string[] = []) => [...trees, tree],
   )
-  .option('--udp-engine <xdp>', 'run npm run bench -- engines instead, with the other options')
-  .option('--json <file>', 'results as JSON')
-  .option('--save', 'keep tables and raw figures in load/results')
-  .option('--seed <n>', 'order of the rounds', wholeNumber(0), 1)
-  .option('--folder <path>', 'where servers keep their data (the disk that joins are synced to)')
-  .option('--priority', 'as root: raise the weight of this session on a busy machine')
-  .option(PINNED, 'internal: already on its core')
-  .addHelpText('after', '\nExit codes: 0 measured, 1 ours failed its checks or did not run, 64 usage.')
+  .option('--udp-engine <xdp>', 'Run the engines benchmark instead, with the other options.')
+  .option('--json <file>', 'Write the results as JSON.')
+  .option('--save', 'Save the tables and raw data in load/results.')
+  .option('--seed <n>', 'Seed for the order of the rounds.', wholeNumber(0), 1)
+  .option('--folder <path>', "Directory for the trackers' data. Its disk determines the commit latency.")
+  .option('--priority', 'Raise the CPU priority of this session on a busy machine. Needs root.')
+  .option(PINNED, 'Internal: the process is already pinned to its core.')
+  .addHelpText('after', '\nExit codes: 0 measured, 1 Skep failed its checks or did not run, 64 usage error.')
 
 async function run(options: Options): Promise<number> {
   const say = (line: string): void => void process.stderr.write(`${line}\n`)
@@ -89,7 +89,7 @@ async function run(options: Options): Promise<number> {
   }
   const results: Results = { shapes: {}, rates: [], latency: [], memory: [] }
   try {
-    for (const why of missing) say(`left out: ${why}`)
+    for (const why of missing) say(`skipped: ${why}`)
     await measureAll(rows, contenders, settings, results, options.full === true)
   } finally {
     rmSync(folder, { recursive: true, force: true })
@@ -99,13 +99,13 @@ async function run(options: Options): Promise<number> {
     printResults(results),
     printGoals(reached),
     rows.has('http') ? http() : '',
-    ...missing.map((why) => `left out: ${why}\n`),
+    ...missing.map((why) => `skipped: ${why}\n`),
   ].join('')
   process.stdout.write(`\n${machine()}\n${text}`)
   const raw = { results, goals: reached, missing }
   if (options.save === true)
     say(
-      `kept in ${saveResult('rivals', { title: 'Ours beside other trackers', command: invocationOf('rivals'), text, raw })}`,
+      `saved in ${saveResult('rivals', { title: 'Skep compared with other trackers', command: invocationOf('rivals'), text, raw })}`,
     )
   if (options.json !== undefined)
     writeFileSync(
@@ -115,7 +115,7 @@ async function run(options: Options): Promise<number> {
   const failed = Object.values(results.shapes).flatMap(({ standings }) =>
     standings.filter(({ name, failed }) => name === OURS && failed !== undefined),
   )
-  for (const { failed: why } of failed) say(`${OURS} got no number: ${why}`)
+  for (const { failed: why } of failed) say(`${OURS} could not be measured: ${why}`)
   return failed.length === 0 ? 0 : 1
 }
 
@@ -177,7 +177,7 @@ async function main(args: string[]): Promise<number> {
     return pin(fileURLToPath(import.meta.url), args, options.priority === true)
   if (options.pinned !== true)
     process.stderr.write(
-      'one core, or no taskset: server and generator disturb each other, trust the ratios only\n',
+      'the server and the generator share a core (one core, or no taskset), so only the ratios are meaningful\n',
     )
   return run(options)
 }

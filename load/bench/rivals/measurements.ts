@@ -232,7 +232,7 @@ export async function scalingRows(ours: Contender, settings: BenchSettings): Pro
   if (cpus().length < 2) return 'scaling needs two cores or more'
   const rows: ScalingRow[] = []
   for (let workers = 2; workers <= Math.max(2, cpus().length - 1); workers++) {
-    settings.say(`== scaling: ${workers} workers, in turns with one`)
+    settings.say(`== scaling: ${workers} workers, alternating with one worker`)
     const many: Contender = {
       name: `${OURS}-${workers}`,
       start: async (folder, options) => ({

@@ -44,7 +44,7 @@ function shapeTable(title: string, standings: readonly ServerResult[]): string {
     if (failed === undefined && name.startsWith(`${OURS}-`)) {
       const [low, high] = timesOursInterval.map((ratio) => fixed(ratio, 3))
       const of = `${rounds.length} paired rounds, 95 % interval of the median ${low}..${high}`
-      lines.push(`  CPU/ours of ${name}: ${fixed(timesOurs, 3)} (${of})`)
+      lines.push(`  CPU of ${name} relative to Skep: ${fixed(timesOurs, 3)} (${of})`)
     }
   const energy = standings.flatMap(({ name, rounds }) => {
     const joules = median(rounds.map(({ joulesPerMillion }) => joulesPerMillion).filter((j) => j > 0))
@@ -52,11 +52,11 @@ function shapeTable(title: string, standings: readonly ServerResult[]): string {
   })
   lines.push(
     energy.length > 0
-      ? `  joules of the whole machine for a million answers: ${energy.join(', ')}`
-      : '  energy: this machine has no counter of it that can be read',
+      ? `  joules of the whole machine per million responses: ${energy.join(', ')}`
+      : '  energy: this machine has no readable energy counter',
   )
   for (const { name, doubt } of standings)
-    if (doubt !== undefined) lines.push(`  doubt about ${name}: ${doubt}`)
+    if (doubt !== undefined) lines.push(`  warning for ${name}: ${doubt}`)
   return `${lines.join('\n')}\n`
 }
 
@@ -108,7 +108,7 @@ function joinTable({ rows, beside, disk }: NonNullable<Results['joins']>): strin
     `${fixed(row.loss * 100, 2)} %`,
   ])
   const head = [
-    'first joins, Raft of one',
+    'first joins, single replica',
     'joins/s',
     'CPU us/join',
     'CPU/ours',
@@ -119,7 +119,7 @@ function joinTable({ rows, beside, disk }: NonNullable<Results['joins']>): strin
   ]
   const threads = rows.map(
     (row) =>
-      `  ${row.name}, us an answer by thread: ${Object.entries(row.threads)
+      `  ${row.name}, us per response by thread: ${Object.entries(row.threads)
         .map(([name, us]) => `${name} ${fixed(us)}`)
         .join(', ')}`,
   )

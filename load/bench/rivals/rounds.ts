@@ -88,8 +88,8 @@ function summarize(
   const over = paired(echo, (a, b) => a.cpuUs - b.cpuUs)
   const faults = rounds.reduce((sum, measured) => sum + measured.faults, 0)
   let failed = entrant.failed
-  if (failed === undefined && rounds.length < wanted) failed = 'ended in the middle'
-  if (failed === undefined && faults > 0 && name !== ECHO) failed = `${faults} wrong answers while measured`
+  if (failed === undefined && rounds.length < wanted) failed = 'the server exited during the measurement'
+  if (failed === undefined && faults > 0 && name !== ECHO) failed = `${faults} wrong responses during the measurement`
   return {
     name,
     failed,
@@ -116,6 +116,6 @@ function validityWarning(rounds: readonly Measured[], work: Work): string | unde
   if (work.rate === 0 && inMostRounds((m) => m.serverCores < SATURATED_CORES))
     return `the server had only ${(median(rounds.map((m) => m.serverCores)) * 100).toFixed(0)} % of its core`
   if (inMostRounds((m) => m.loss > MAX_ROUND_LOSS))
-    return 'more than 0.1 % of the answers lost in most rounds'
+    return 'more than 0.1 % of the responses were lost in most rounds'
   return undefined
 }

@@ -100,19 +100,19 @@ const ours = skepOf(OURS, fileURLToPath(new URL('../../..', import.meta.url)), p
  */
 function findBeside(root: string): Contender | string {
   const node = join(root, 'node_modules/.bin/node')
-  if (!existsSync(node)) return `${root} is no tree of ours with its packages (npm ci there)`
+  if (!existsSync(node)) return `${root} is not a Skep checkout with installed packages; run npm ci there`
   return skepOf(`${OURS}-${basename(root).replace(`${OURS}-`, '')}`, root, node)
 }
 
 function findEcho(): Contender | string {
   if (!hasProgram('cc'))
-    return 'no C compiler (cc): without the echo there are no ratios to the physical limit'
+    return 'the echo server, which is the baseline, needs a C compiler (cc)'
   const source = fileURLToPath(new URL('./echo.c', import.meta.url))
   const program = join(cacheFolder(), 'echo')
   mkdirSync(cacheFolder(), { recursive: true })
   if (!existsSync(program) || statSync(program).mtimeMs < statSync(source).mtimeMs) {
     const built = spawnSync('cc', ['-O3', '-march=native', '-o', program, source], { encoding: 'utf8' })
-    if (built.status !== 0) return `the echo does not compile: ${built.stderr.split('\n')[0]}`
+    if (built.status !== 0) return `the echo server does not compile: ${built.stderr.split('\n')[0]}`
   }
   return {
     name: ECHO,
@@ -150,7 +150,7 @@ function findAquatic(mayBuild: boolean, uring = false): Contender | string {
   const root = join(cacheFolder(), AQUATIC_URING)
   const program = join(root, 'bin', 'aquatic_udp')
   if (!existsSync(program)) {
-    if (!hasProgram('cargo')) return `${name} is not built and there is no cargo`
+    if (!hasProgram('cargo')) return `${name} is not built, and Cargo is not installed`
     if (!mayBuild) return `${name} is not built yet (a run without --quick builds it, about two minutes)`
     process.stderr.write(`building aquatic_udp ${AQUATIC_VERSION} with cargo, once, into ${root}\n`)
     const args = ['install', 'aquatic_udp', '--version', AQUATIC_VERSION, '--locked', '--root', root]
@@ -185,7 +185,7 @@ function findAquatic(mayBuild: boolean, uring = false): Contender | string {
 
 async function findBittorrentTracker(): Promise<Contender | string> {
   const folder = await webTorrentPackages().catch((error: Error) => error)
-  if (folder instanceof Error) return `bittorrent-tracker cannot be had from npm: ${folder.message}`
+  if (folder instanceof Error) return `cannot install bittorrent-tracker from npm: ${folder.message}`
   const program = join(folder, 'node_modules/bittorrent-tracker/bin/cmd.js')
   return {
     name: NPM_TRACKER,
@@ -226,7 +226,7 @@ export async function findContenders(options: {
     const found = await find(options.build)
     if (typeof found === 'string') missing.push(found)
     else if (contenders.some(({ name }) => name === found.name))
-      missing.push(`a second ${found.name}: trees beside ours need folders of different names`)
+      missing.push(`two checkouts are named ${found.name}; give their folders different names`)
     else contenders.push(found)
   }
   return { contenders, missing }

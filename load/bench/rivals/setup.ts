@@ -165,7 +165,7 @@ async function loadAndVerify(
   const gone = server.exited.then((why) => ({ why }))
   const missing = await Promise.race([generator.connect(READY_MS), gone])
   if (typeof missing === 'object') return { ...none, failed: missing.why }
-  if (missing > 0) return { ...none, failed: 'did not answer connects' }
+  if (missing > 0) return { ...none, failed: 'the server did not respond to connect requests' }
   const work = { ...baseWork(numwant), verify: name !== ECHO }
   if (name === ECHO) {
     generator.swarms.assumeLoaded()
@@ -186,7 +186,7 @@ async function loadAndVerify(
   await waitUntilIdle(server.pid, settleMs)
   const bytesPerPeer = (residentBytes([server.pid]) - before) / peers
   const loaded = { ...none, bytesPerPeer, insertUs: cpu / peers }
-  if (left > 0) return { ...loaded, failed: `never acknowledged ${left} peers` }
+  if (left > 0) return { ...loaded, failed: `${left} peers were never acknowledged` }
   await generator.connect(READY_MS)
   const checked = await measure(generator, work, { warmMs: 500, ms: CHECK_MS, pids: [server.pid] })
   const diversity = numwant > 0 ? await generator.diversity(DIVERSITY_SAMPLES, numwant) : 1
@@ -233,12 +233,12 @@ function preload(
 function exclusionReason(checked: Measured, diversity: number, expected: number): string | undefined {
   const kinds = Object.entries(checked.tally).filter(([, count]) => count > 0)
   if (faultsOf(checked.tally) > 0)
-    return `wrong answers: ${kinds.map(([kind, count]) => `${kind} ${count}`).join(', ')}`
-  if (checked.answers === 0) return 'did not answer'
-  if (checked.loss > MAX_LOSS) return `lost ${(checked.loss * 100).toFixed(2)} % of the answers`
+    return `wrong responses: ${kinds.map(([kind, count]) => `${kind} ${count}`).join(', ')}`
+  if (checked.answers === 0) return 'the server did not respond'
+  if (checked.loss > MAX_LOSS) return `${(checked.loss * 100).toFixed(2)} % of the responses were lost`
   if (expected > 0 && Math.abs(checked.peersPerAnnounce / expected - 1) > PEERS_TOLERANCE)
-    return `${checked.peersPerAnnounce.toFixed(1)} peers an announce where ${expected.toFixed(1)} are expected`
+    return `${checked.peersPerAnnounce.toFixed(1)} peers per announce, expected ${expected.toFixed(1)}`
   if (diversity < MIN_DIVERSITY)
-    return `gives the same peers again and again (diversity ${diversity.toFixed(2)})`
+    return `the server keeps returning the same peers (diversity ${diversity.toFixed(2)})`
   return undefined
 }

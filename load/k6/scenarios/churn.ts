@@ -39,6 +39,6 @@ export async function teardown(): Promise<void> {
     (sum, { leechers, seeders }) => sum + leechers + seeders,
     0,
   )
-  check(all, { 'as many peers as before': (now) => Math.abs(now - PEERS) <= 0.01 * PEERS })
+  check(all, { 'the peer count is unchanged': (now) => Math.abs(now - PEERS) <= 0.01 * PEERS })
   tracker.report()
 }

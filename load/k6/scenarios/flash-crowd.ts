@@ -47,7 +47,7 @@ export async function teardown(): Promise<void> {
   const { leechers, seeders } = await tracker.scrape()
   const joined = batchSize * BATCHES_PER_SECOND * SECONDS
   check(leechers + seeders, {
-    'the tracker counts the crowd': (all) => all >= 0.99 * Math.min(joined, PORTS),
+    'the tracker counts all peers of the flash crowd': (all) => all >= 0.99 * Math.min(joined, PORTS),
   })
   tracker.report()
 }

@@ -36,20 +36,20 @@ export async function run(): Promise<void> {
   await tracker.announce({ ...seeder, event: 'started', left: 0 })
   const joined = await tracker.announce({ ...leecher, event: 'started', left: LEFT })
   check(joined, {
-    'who joins hears of the seeder': ({ peers, seeders }) => peers > 0 && seeders === 1,
-    'an interval is told': ({ interval }) => interval > 0,
+    'a joining peer gets the seeder': ({ peers, seeders }) => peers > 0 && seeders === 1,
+    'the response has an interval': ({ interval }) => interval > 0,
   })
   await tracker.announce({ ...leecher, left: LEFT / 2 })
   await tracker.announce({ ...leecher, event: 'completed', left: 0 })
   check(await tracker.scrape(torrent), {
-    'who has all is a seeder': ({ seeders, leechers }) => seeders === 2 && leechers === 0,
+    'a completed peer counts as a seeder': ({ seeders, leechers }) => seeders === 2 && leechers === 0,
   })
   await Promise.all([
     tracker.announce({ ...leecher, event: 'stopped', left: 0 }),
     tracker.announce({ ...seeder, event: 'stopped', left: 0 }),
   ])
   check(await tracker.scrape(torrent), {
-    'who has left is gone': ({ seeders, leechers }) => seeders + leechers === 0,
+    'a stopped peer is removed': ({ seeders, leechers }) => seeders + leechers === 0,
   })
 }
 

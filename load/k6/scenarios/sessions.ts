@@ -44,11 +44,11 @@ export const run = (): Promise<void> =>
     for (let i = 0; i < REANNOUNCES; i++) {
       await new Promise<void>((fulfil) => setTimeout(fulfil, PAUSE_MILLISECONDS))
       const responses = await Promise.all(peers.map((peer) => client.announce(peer)))
-      check(responses, { 'each hears of the others': (all) => all.every((response) => response.peers > 0) })
+      check(responses, { 'each peer gets the others': (all) => all.every((response) => response.peers > 0) })
     }
     await Promise.all(peers.map((peer) => client.announce({ ...peer, event: 'stopped' })))
     check(await client.scrape(torrent), {
-      'who has left is gone': ({ seeders, leechers }) => seeders + leechers === 0,
+      'a stopped peer is removed': ({ seeders, leechers }) => seeders + leechers === 0,
     })
   })
 
