@@ -70,7 +70,7 @@ export const REACTIONS: Record<Symptom, Record<ClientName, Reaction>> = {
     qbittorrent: row('interval', 'at the interval'),
     transmission: row('interval', 'at the interval'),
     rtorrent: row('interval', 'at the interval'),
-    aria2: row(120, '120 s while it has nobody to load from'),
+    aria2: row(120, '120 s while it has no peers'),
   },
 }
 
@@ -87,10 +87,10 @@ export const FAILURES: readonly Failure[] = [
   { name: 'no leader', cause: 'no leader', looks: { udp: 'silence', http: 'busy' } },
   { name: 'full disk', cause: 'the disk is full', looks: { udp: 'error', http: 'busy' } },
   { name: 'full table', cause: 'the table is full', looks: { udp: 'unstored', http: 'unstored' } },
-  { name: 'too many connections', cause: 'as many HTTP connections', looks: { http: 'closed' } },
-  { name: 'denied torrent', cause: 'the lists forbid', looks: { udp: 'error', http: 'refused' } },
+  { name: 'too many connections', cause: 'the HTTP connection limit', looks: { http: 'closed' } },
+  { name: 'denied torrent', cause: 'an access list denies', looks: { udp: 'error', http: 'refused' } },
   { name: 'refused address', cause: 'the address cannot be', looks: { udp: 'error', http: 'refused' } },
-  { name: 'mute proxy', cause: 'a trusted proxy does not say', looks: { http: 'refused' } },
+  { name: 'missing proxy header', cause: 'a trusted proxy omits', looks: { http: 'refused' } },
 ]
 
 /** The wording of each symptom in the documented table of causes. */
@@ -100,7 +100,7 @@ export const SYMPTOM_TEXT: Record<Symptom, string> = {
   refused: '200, failure',
   error: 'error',
   silence: 'silence',
-  unstored: 'an answer',
+  unstored: 'a response',
 }
 
 const NAMES: readonly (readonly [ClientName, string])[] = [
@@ -116,7 +116,7 @@ const COLUMNS: readonly (readonly [Symptom, string])[] = [
   ['refused', 'failure with an interval'],
   ['error', 'UDP error'],
   ['silence', 'UDP silence'],
-  ['unstored', 'answered, not stored'],
+  ['unstored', 'response, not stored'],
 ]
 
 /** Returns the Markdown lines of the client retry table in docs/reference/http.md. */

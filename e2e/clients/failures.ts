@@ -122,7 +122,7 @@ const FAULTS: Record<string, Fault> = {
       await waitForOutcome(at(), 'stored')
     },
   },
-  'mute proxy': {
+  'missing proxy header': {
     hosts: 1,
     options: () => ['--trusted-proxies', '10.87.0.0/24'],
     begin: ({ at }) => waitForOutcome(at(), 'refused'),

@@ -13,7 +13,7 @@ test('an agent killed three times completes its download correctly and fetches a
     { encoding: 'utf8' },
   )
   assert.equal(status, 0, stdout)
-  assert.match(stdout, /^ok +download: [123] kills in 30 MB: equal bytes/m)
+  assert.match(stdout, /^ok +download: [123] kills in 30 MB: identical file/m)
 })
 
 test('random commands, file changes and kills never change or lose a byte of the user', () => {

@@ -50,8 +50,8 @@ const watches: TestStep = async (served) => {
   const where = connectionFlags(served)
   const watcher = skep('swarms', 'list', '--watch', '--json', '--filter', HASHES[1]!, ...where)
   const next = async () => JSON.parse(await watcher.nextLine())
-  ensure((await next())?.change === 'reset', 'no beginning')
-  ensure((await next())?.seeders === 1, 'no swarm')
+  ensure((await next())?.change === 'reset', 'the watch did not start with a reset')
+  ensure((await next())?.seeders === 1, 'the watch did not report the swarm')
   await skep('publish', TORRENT, ...where, '--port', '4101').ended
   const changed = await next()
   ensure(changed.change === 'swarm' && changed.seeders === 2, changed)
@@ -81,7 +81,10 @@ const needsKey: TestStep = async (served) => {
 }
 
 const STEPS: readonly (readonly [string, TestStep])[] = [
-  ['skep publish registers both swarms of a hybrid torrent and prints a magnet link with this tracker', publishes],
+  [
+    'skep publish registers both swarms of a hybrid torrent and prints a magnet link with this tracker',
+    publishes,
+  ],
   ['skep swarms list --json lists both swarms', lists],
   ['skep swarms show accepts an info-hash prefix and lists the peers', shows],
   ['skep swarms list --watch prints changes and exits cleanly on Ctrl-C', watches],

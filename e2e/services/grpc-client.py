@@ -55,7 +55,7 @@ def announces():
     same([(s.seeders, s.leechers, s.completed) for s in told.swarms], [(2, 0, 1), (0, 0, 0)])
 
 
-def is_told_the_field():
+def gets_the_invalid_field():
     error = refused(lambda: tracker.Announce(pb.AnnounceRequest(info_hash=b"short", peer_id=bytes(20), port=1)))
     same(error.code(), grpc.StatusCode.INVALID_ARGUMENT)
     violations = validate_pb2.Violations()
@@ -80,13 +80,13 @@ def watches():
     stream.cancel()
 
 
-def is_held_to_its_deadline():
+def respects_its_deadline():
     request = pb.WatchSwarmsRequest(filter="nobody has this")
     error = refused(lambda: list(tracker.WatchSwarms(request, metadata=READING, timeout=0.3)))
     same(error.code(), grpc.StatusCode.DEADLINE_EXCEEDED)
 
 
-for step in (publishes, announces, is_told_the_field, lists, watches, is_held_to_its_deadline):
+for step in (publishes, announces, gets_the_invalid_field, lists, watches, respects_its_deadline):
     try:
         step()
         failure = None

@@ -46,8 +46,8 @@ test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its 
 /** A timeout that a responding tracker never reaches, even on a slow machine. */
 const LONG_MS = 30_000
 for (const [lie, patienceMs, reason] of [
-  ['silence', 300, /no answer/],
-  ['error', LONG_MS, /refused/],
+  ['silence', 300, /no response/],
+  ['error', LONG_MS, /rejected/],
 ] as const satisfies readonly (readonly [Misbehavior, number, RegExp])[])
   test(`fails with a reason when the tracker's behavior is ${lie}`, async () => {
     const tracker = await openTracker(lie, '127.0.0.1')
@@ -63,7 +63,7 @@ test('fails when a tracker does not return the peer announced at another URL', a
   const outcome = await announceTo(urls, LONG_MS, 3)
   await one.close()
   await other.close()
-  assert.match(outcome.kind === 'failed' ? outcome.reason : '', /not with the peer/)
+  assert.match(outcome.kind === 'failed' ? outcome.reason : '', /does not return the peer/)
 })
 
 test("reports each URL's result as it arrives, and fails immediately on a closed port", async () => {
@@ -77,8 +77,8 @@ test("reports each URL's result as it arrives, and fails immediately on a closed
   await tracker.close()
   assert.deepEqual([outcome.kind, outcome.told.length], ['failed', 1])
   assert.deepEqual(
-    lines.map((line) => /^\S+ (fails: the port is closed|answers in)/.exec(line)?.[1]),
-    ['fails: the port is closed', 'fails: the port is closed', 'answers in'],
+    lines.map((line) => /^\S+ (fails: the port is closed|responds in)/.exec(line)?.[1]),
+    ['fails: the port is closed', 'fails: the port is closed', 'responds in'],
     lines.join('\n'),
   )
 })

@@ -133,7 +133,7 @@ test('rejects browsers, missing tokens, malformed records and remote trackers, e
   assert.match(await refused(batch, { ...HEADERS, origin: 'https://example.org' }, good), /^403 browsers/)
   assert.match(await refused(batch, {}, good), /^401 the token/)
   assert.match(await refused(batch, HEADERS, new Uint8Array(33)), /^400 .*records of 32 bytes/)
-  assert.match(await refused(batch, HEADERS, good.with(0, 99)), /^400 there is no action 99/)
+  assert.match(await refused(batch, HEADERS, good.with(0, 99)), /^400 unknown action 99/)
   const oversized = new Uint8Array((record.MAX_RECORDS + 1) * record.RECORD_BYTES)
   assert.match(await refused(batch, HEADERS, oversized), /^413 a message may have at most/)
   assert.match(await refused(at(bridge, '/other', to), HEADERS, good), /^404 /)

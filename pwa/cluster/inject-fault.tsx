@@ -24,7 +24,7 @@ const KINDS = Object.keys(FAULTS) as Fault[]
 const SECONDS = [10, 30, 60, 300] as const
 
 export function InjectFault({ name }: { name: string }) {
-  const [kind, setKind] = useState<Fault>('cut')
+  const [kind, setKind] = useState<Fault>('partition')
   const [seconds, setSeconds] = useState(30)
   const t = clusterMessages.value
   const inject = (): void => {

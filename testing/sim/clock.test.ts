@@ -78,7 +78,7 @@ test('a jump or rate change reschedules timers, and a backward jump throws', () 
   world.advance(10_000)
   // The clock reads 2101 at world time 101. The remaining 2899 ms take half as long.
   assert.deepEqual(ran, [100, Math.round(101 + 2899 / 2)])
-  assert.throws(() => clock.jump(-1), /does not go back/)
+  assert.throws(() => clock.jump(-1), /cannot go back/)
 })
 
 test('a paused clock runs overdue timers in order on resume, and clear drops all timers', () => {

@@ -41,12 +41,12 @@ for (const [title, command, id, reason] of [
     3,
     /^torrents.0: an infoHash/,
   ],
-  ['a limit of zero', { id: 3, command: 'limit', up: 0 }, 3, /^up: a limit is 1024/],
+  ['a limit of zero', { id: 3, command: 'limit', up: 0 }, 3, /^up: a limit must be at least 1024/],
   [
     'a peer without a port',
     { id: 3, command: 'add-peers', torrent: HASH, peers: ['::1'] },
     3,
-    /^peers.0: a peer is/,
+    /^peers.0: a peer must be/,
   ],
   ['an id that is a string', { id: '3', command: 'list' }, null, /^id: /],
 ] as const)

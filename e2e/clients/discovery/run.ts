@@ -37,7 +37,7 @@ export async function runLanTests({ clients, only, say, hosts, folder }: LanTest
   const avahiHost = hosts[REPLICAS]!
   const others = hosts.slice(REPLICAS + 2)
   const parts = planLanPairs(lan, clients, others, folder)
-  parts.push({ name: 'asking for clients', play: () => testListenMode(hosts[REPLICAS + 1]!, folder) })
+  parts.push({ name: 'loopback proxy for clients', play: () => testListenMode(hosts[REPLICAS + 1]!, folder) })
   if (hasAvahi()) parts.push({ name: 'avahi', play: () => testDnsSd(lan, avahiHost, folder) })
   else missing('avahi', 'the DNS-SD test needs avahi-daemon, avahi-utils and dbus')
   try {

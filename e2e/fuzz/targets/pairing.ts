@@ -5,7 +5,12 @@ import { Pairing } from '@skep/agent/api/auth/pairing.ts'
 import { readDevices } from '@skep/agent/startup/devices.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { readCommand } from '@skep/wire/agent/control.ts'
-import { formatPairingCode, pairingCode, readPairingCode, readPairingRequest } from '@skep/wire/agent/pairing.ts'
+import {
+  formatPairingCode,
+  pairingCode,
+  readPairingCode,
+  readPairingRequest,
+} from '@skep/wire/agent/pairing.ts'
 import { mutateText, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 
@@ -26,7 +31,8 @@ export function pairingTargets(): FuzzTarget[] {
       const text = mutateText(random, JSON.stringify(good), MAX_TEXT_LENGTH)
       keep(text)
       const read = readPairingRequest(text)
-      if (read !== null && /\p{C}/u.test(read.name)) throw new Error('the device name contains terminal control characters')
+      if (read !== null && /\p{C}/u.test(read.name))
+        throw new Error('the device name contains terminal control characters')
     }),
     target('pairing codes', (random, keep) => {
       const pairing = new Pairing()
@@ -35,7 +41,9 @@ export function pairingTargets(): FuzzTarget[] {
       keep(text)
       const paired = typeof pairing.redeem(text, 0) !== 'string'
       if (paired !== (readPairingCode(text) === right))
-        throw new Error(`the pairing code ${right} was wrongly ${paired ? 'accepted' : 'rejected'}`)
+        throw new Error(
+          `a guess at the pairing code ${right} was wrongly ${paired ? 'accepted' : 'rejected'}`,
+        )
     }),
     target('control commands', (random, keep) => {
       const text = mutateText(

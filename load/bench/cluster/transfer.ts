@@ -57,7 +57,7 @@ export async function transferRow(
     bareDiskMBs: read('bare write', speed)[0] ?? Number.NaN,
     takingPauseMs: read('snapshot taken', pause)[0] ?? Number.NaN,
     sendingPauseMs: read('sent over TLS', pause)[0] ?? Number.NaN,
-    alonePauseMs: read(`${millions}M peers`, /without: ([\d.]+) ms/)[0] ?? Number.NaN,
+    alonePauseMs: read(`${millions}M peers`, /without a transfer: ([\d.]+) ms/)[0] ?? Number.NaN,
     restoredSeconds: read('restored', seconds)[0] ?? Number.NaN,
   }
 }

@@ -58,7 +58,7 @@ test('the steady, life, sessions and http scenarios pass against a real tracker 
     )
     const [code] = await once(child, 'exit')
     assert.equal(code, 0, readFileSync(join(folder, `${scenario}.txt`), 'utf8'))
-    assert.match(readFileSync(join(folder, `${scenario}.html`), 'utf8'), /all thresholds hold/)
+    assert.match(readFileSync(join(folder, `${scenario}.html`), 'utf8'), /all thresholds passed/)
   }
 })
 

@@ -86,13 +86,13 @@ test('a full peer list must hold every other peer exactly once and no unknown pe
   builder.answer(ask(), counts, [one, two], 2010)
   builder.found()
   builder.answer(ask(), counts, [one], 2010)
-  builder.found(/r1 does not name 10.0.0.9:2001 in swarm 0, acknowledged by r0/)
+  builder.found(/r1 omitted the peer 10.0.0.9:2001 in swarm 0, which r0 acknowledged/)
   builder.answer(ask(), counts, [one, two, two], 2010)
   builder.found(/twice/)
   builder.answer(ask(), counts, [one, two, requester], 2010)
-  builder.found(/returns the asker/)
+  builder.found(/returned the requesting peer/)
   builder.answer(ask(), counts, [one, two, { ...one, port: 9999 }], 2010)
-  builder.found(/whom nobody announced/)
+  builder.found(/which never announced/)
 })
 
 test('a stopped peer must not reappear unless one of its earlier announces was unanswered', () => {
@@ -103,7 +103,7 @@ test('a stopped peer must not reappear unless one of its earlier announces was u
   builder.scraped(2500, 0, 1)
   builder.found()
   builder.scraped(4000, 0, 1)
-  builder.found(/only 0 can be there/)
+  builder.found(/at most 0 are possible/)
   builder.answer(builder.say(requester, EVENT_STARTED, 4000), { seeders: 0, leechers: 1 }, [gone], 4010)
   builder.found(/who left through r0/)
 
@@ -126,7 +126,7 @@ test('an unanswered stopped announce may or may not take effect', () => {
   builder.scraped(9000, 0, 1)
   builder.found()
   builder.scraped(9000, 0, 2)
-  builder.found(/only 1 can be there/)
+  builder.found(/at most 1 are possible/)
 })
 
 test('a rejected join must not take effect', () => {
@@ -136,12 +136,12 @@ test('a rejected join must not take effect', () => {
   builder.scraped(5000, 0, 0)
   builder.found()
   builder.scraped(5000, 0, 1)
-  builder.found(/only 0 can be there/)
+  builder.found(/at most 0 are possible/)
   const ask = builder.say(builder.peer(), EVENT_STARTED, 6000, 'r0', NUM_WANT_ALL)
   builder.answer(ask, { seeders: 0, leechers: 1 }, [peer], 6010)
-  builder.found(/was refused/)
+  builder.found(/was rejected/)
   builder.refuse(builder.say(builder.peer(), EVENT_STARTED, 6000), 'connection ID is not valid')
-  builder.found(/a connection ID of the cluster was refused/)
+  builder.found(/a valid connection ID was rejected/)
 })
 
 test('checks seeder, leecher and completion counts', () => {
@@ -162,7 +162,7 @@ test('checks seeder, leecher and completion counts', () => {
   builder.scraped(5000, 2, 0, 0)
   builder.found(/0 completions, but 1 were acknowledged/)
   builder.scraped(5000, 2, 0, 2)
-  builder.found(/2 completions, but 1 were ever announced/)
+  builder.found(/2 completions, but only 1 were announced/)
 })
 
 test('a partitioned replica must not respond after its lease has expired', () => {
@@ -173,7 +173,7 @@ test('a partitioned replica must not respond after its lease has expired', () =>
   builder.scraped(4000, 0, 1, 0, 'r0')
   builder.found()
   builder.scraped(3200, 0, 1)
-  builder.found(/r1 was cut off and its lease had ended 200 ms before/)
+  builder.found(/r1 was partitioned, but responded to a request sent 200 ms after/)
   const early = { kind: 'scrape', replica: 'r1', torrents: [0], event: 0, numWant: 0, sentMs: 2900 } as const
   builder.history.answered(
     early,
@@ -181,7 +181,7 @@ test('a partitioned replica must not respond after its lease has expired', () =>
     3200,
     true,
   )
-  builder.found(/answered 200 ms after its lease had ended/)
+  builder.found(/responded 200 ms after its lease had expired/)
   builder.history.silence('r1', undefined)
   builder.scraped(3300, 0, 1)
   builder.found()
@@ -194,6 +194,6 @@ test('a late response is checked but does not count as an acknowledgement', () =
   const ask = builder.say(requester, EVENT_NONE, 2000, 'r1', NUM_WANT_ALL)
   builder.history.unanswered(ask)
   builder.answer(ask, { seeders: 0, leechers: 0 }, [], 30_000, true)
-  builder.found(/does not name/)
+  builder.found(/omitted the peer/)
   assert.equal(requester.sinceMs, Infinity)
 })
