@@ -11,13 +11,13 @@ import {
   BYTES,
   begin,
   CONTENTS,
+  downloadAll,
   end,
   fetch,
   newStoragePaths,
   PIECE,
   range,
   verifiedPieces,
-  pieceData,
 } from './sim/restarts.ts'
 import { BLOCK, filesOf, send } from './sim/torrent.ts'
 
@@ -61,7 +61,7 @@ test('a save that becomes due while the store closes does not run after the last
 for (const keepsMtime of [true, false])
   test(`detects an overwritten file with its mtime ${keepsMtime ? 'kept' : 'new'} and rehashes only that file`, async () => {
     const paths = newStoragePaths()
-    await pieceData(paths)
+    await downloadAll(paths)
     const path = join(paths.folder, 'torrent/in/0')
     const { atime, mtime } = statSync(path)
     const file = await open(path, 'r+')
@@ -80,7 +80,7 @@ for (const keepsMtime of [true, false])
 
 test('a file that changes between its hashing and the first start of a published torrent is detected', async () => {
   const paths = newStoragePaths()
-  await pieceData(paths)
+  await downloadAll(paths)
   const hashedSinceMs = Date.now()
   writeFileSync(join(paths.folder, 'torrent/in/0'), 'edit', { flag: 'r+' })
   const published = { ...paths, stateFile: `${paths.stateFile}-published` }
@@ -92,7 +92,7 @@ test('a file that changes between its hashing and the first start of a published
 
 test('a new hard link does not cause a recheck', async () => {
   const paths = newStoragePaths()
-  await pieceData(paths)
+  await downloadAll(paths)
   for (const name of ['first', 'second']) {
     linkSync(join(paths.folder, 'torrent/in/0'), join(paths.folder, name))
     const reopened = await begin(paths)
@@ -117,7 +117,7 @@ test('after a crash, finds the pieces that were written after the last save', as
 
 test('a removed file is an error, and only a recheck downloads it again', async () => {
   const paths = newStoragePaths()
-  await pieceData(paths)
+  await downloadAll(paths)
   rmSync(join(paths.folder, 'torrent/in/1'))
   await assert.rejects(begin(paths), /files are missing: .*in\/1\./)
   const reopened = await begin(paths, { recheck: true })
@@ -149,7 +149,7 @@ test('a file that is replaced during the download is not written, and the downlo
 
 test('finds existing data when the resume file is missing or corrupt', async () => {
   const paths = newStoragePaths()
-  await pieceData(paths)
+  await downloadAll(paths)
   for (const damage of [
     () => rmSync(paths.stateFile),
     () => writeFileSync(paths.stateFile, 'skepres1 and more'),
@@ -164,7 +164,7 @@ test('finds existing data when the resume file is missing or corrupt', async () 
 
 test('a missing directory is an error and is not created again', async () => {
   const paths = newStoragePaths()
-  await pieceData(paths)
+  await downloadAll(paths)
   const movedDir = `${paths.folder}-away`
   renameSync(paths.folder, movedDir)
   await assert.rejects(begin(paths), /is its disk connected/)

@@ -26,6 +26,7 @@ import {
   BYTES,
   begin,
   CONTENTS,
+  downloadAll,
   end,
   fetch,
   newStoragePaths,
@@ -33,7 +34,6 @@ import {
   range,
   type StoragePaths,
   verifiedPieces,
-  pieceData,
   withData,
 } from './sim/restarts.ts'
 import { filesOf } from './sim/torrent.ts'
@@ -46,7 +46,7 @@ async function move(paths: StoragePaths, folder: string): ReturnType<typeof begi
 
 test('moves all files without a recheck and removes the old directories', async () => {
   const paths = newStoragePaths()
-  await pieceData(paths)
+  await downloadAll(paths)
   const folder = `${paths.folder}-new`
   const moved = await move(paths, folder)
   assert.deepEqual([verifiedPieces(moved), moved.hashedCount], [range(0, ALL), 0])
@@ -57,7 +57,7 @@ test('moves all files without a recheck and removes the old directories', async 
 
 test('resumes an interrupted move and does not overwrite an unrelated file', async () => {
   const paths = newStoragePaths()
-  await pieceData(paths)
+  await downloadAll(paths)
   const folder = `${paths.folder}-new`
   mkdirSync(join(folder, 'torrent/in'), { recursive: true })
   renameSync(join(paths.folder, 'torrent/in/0'), join(folder, 'torrent/in/0'))
@@ -78,7 +78,7 @@ test('copies files to another file system and resumes a move interrupted before 
   skip: !twoDisks && 'shm: needs /dev/shm as a second file system',
 }, async (t) => {
   const paths = newStoragePaths()
-  await pieceData(paths)
+  await downloadAll(paths)
   const folder = mkdtempSync(join(SHM, 'skep-move-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const old = join(paths.folder, 'torrent/in')
@@ -116,12 +116,15 @@ test('copies files to another file system and resumes a move interrupted before 
   assert.deepEqual(verifiedPieces(second), range(0, ALL))
   assert.ok(filesOf(folder, CONTENTS).equals(BYTES))
   await end(second)
-  assert.deepEqual([readdirSync(paths.folder), readdirSync(join(folder, 'torrent/in'))], [[], ['0', '1', '2']])
+  assert.deepEqual(
+    [readdirSync(paths.folder), readdirSync(join(folder, 'torrent/in'))],
+    [[], ['0', '1', '2']],
+  )
 })
 
 test('a renamed file is not hashed again, and an interrupted rename is finished', async () => {
   const paths = newStoragePaths()
-  await pieceData(paths)
+  await downloadAll(paths)
   const rename = (name: string): Promise<unknown> =>
     withData(paths, (data) => renameTorrentFile(data, 0, name))
   await assert.rejects(rename('1'), /the name is taken/)
@@ -144,7 +147,7 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
 
 test('deleting the data leaves other files, and files behind a link that leads outside', async () => {
   const paths = newStoragePaths()
-  await pieceData(paths)
+  await downloadAll(paths)
   const remove = () => withData(paths, (data) => deleteFiles(data, paths.folder, { adopted: true }))
   writeFileSync(join(paths.folder, 'torrent/mine'), 'mine')
   const outside = `${paths.folder}-outside`

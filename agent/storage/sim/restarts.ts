@@ -30,8 +30,8 @@ export type Opened = {
 }
 
 /**
- * Opens the store as a new process would, with its own `Disk`. `hashedCount` in the result counts the pieces that
- * were hashed.
+ * Opens the store as a new process would, with its own `Disk`. `hashedCount` in the result counts the pieces
+ * that were hashed.
  */
 export async function begin(
   { folder, stateFile }: StoragePaths,
@@ -93,7 +93,7 @@ export const range = (from: number, to: number): number[] =>
 export const verifiedPieces = ({ store }: Opened): number[] =>
   range(0, ALL).filter((piece) => store.have[piece >> 3]! & (0x80 >> (piece & 7)))
 
-export async function pieceData(paths: StoragePaths, options?: StoreOptions): Promise<void> {
+export async function downloadAll(paths: StoragePaths, options?: StoreOptions): Promise<void> {
   const first = await begin(paths, options)
   await fetch(first, range(0, ALL))
   await end(first)
