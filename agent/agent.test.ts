@@ -9,7 +9,7 @@ import { mkdir, readdir, readFile, watch as watchFiles, writeFile } from 'node:f
 import { request } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { agent, folder, seeding, until } from './whole.case.ts'
+import { agent, folder, seeding, until } from './running-agent.case.ts'
 
 /** Resolves on the next file system event for `name` in the directory `path`. */
 async function waitForFileEvent(path: string, name: string): Promise<void> {
@@ -133,7 +133,11 @@ test('fetches the metadata of a magnet link from a peer, then downloads the sele
   assert.equal(completed.sizeBytes, 2 * data.length)
   await link.request({ command: 'verify', torrents: [torrent] })
   const { torrents } = await link.request({ command: 'list' })
-  assert.equal(torrents[0]!.downloadedBytes, completed.downloadedBytes, 'the transfer counters never decrease')
+  assert.equal(
+    torrents[0]!.downloadedBytes,
+    completed.downloadedBytes,
+    'the transfer counters never decrease',
+  )
   // A .torrent file already contains the metadata, so the torrent pauses immediately.
   const { torrent: bytes } = await link.request({ command: 'export', torrent })
   await link.request({ command: 'remove', torrents: [torrent], data: true })

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodeDht, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
 import { openDht } from './discovery/dht/dht.ts'
-import { agent, folder, seeding, until } from './whole.case.ts'
+import { agent, folder, seeding, until } from './running-agent.case.ts'
 
 const HOST = '127.0.0.1'
 
@@ -41,7 +41,10 @@ test('queries the DHT for a public torrent but not for a private one', async (t)
   t.after(() => bootstrapNode.close())
   await once(bootstrapNode, 'listening')
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir, { dht: 'on', dhtBootstrap: [`${HOST}:${bootstrapNode.address().port}`] })
+  const { link } = await agent(baseDir, {
+    dht: 'on',
+    dhtBootstrap: [`${HOST}:${bootstrapNode.address().port}`],
+  })
   const publish = async (name: string, isPrivate: boolean): Promise<string> => {
     const path = join(baseDir, 'files', name)
     await writeFile(path, name)

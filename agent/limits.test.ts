@@ -10,11 +10,11 @@ import { test } from 'node:test'
 import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { readMagnet } from '@skep/wire/bittorrent/magnet.ts'
-import type { AgentRequest, AgentClient } from './commands/connection.ts'
-import { namesOf, POSIX_RULES } from './storage/fs/names.ts'
+import type { AgentClient, AgentRequest } from './commands/connection.ts'
+import { agent, folder, seeding, until } from './running-agent.case.ts'
 import { readTorrent } from './session/sources.ts'
+import { namesOf, POSIX_RULES } from './storage/fs/names.ts'
 import { hash } from './storage/hashing/hash.ts'
-import { agent, folder, seeding, until } from './whole.case.ts'
 
 const DATA = Buffer.from('hello')
 const INFO = { name: 'a', length: DATA.length, 'piece length': 16_384, pieces: hash('sha1', DATA) }
@@ -57,6 +57,7 @@ test('lists and texts in commands are accepted at their limits, and rejected by 
   const { infoHash: torrent } = await add(link, encode({ info: INFO }))
   await until(link, ({ state }) => state === 'downloading')
   const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${'a'.repeat(40)}&dn=` } as const
+  const otherSource = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${'b'.repeat(40)}` } as const
   const paused = { command: 'add', source, start: 'paused' } as const
   const many = <T>(length: number, item: (n: number) => T): T[] => Array.from({ length }, (_, n) => item(n))
   const peer = (n: number): string => `127.0.0.1:${n + 1}`
@@ -72,12 +73,15 @@ test('lists and texts in commands are accepted at their limits, and rejected by 
     ['trackers', 100, (n) => ({ ...paused, trackers: many(n, String) })],
     ['trackers.0', 4096, (n) => ({ ...paused, trackers: ['x'.repeat(n)] })],
     ['labels', 20, (n) => ({ ...paused, labels: many(n, String) })],
-    ['labels.0', 50, (n) => ({ ...paused, labels: ['x'.repeat(n)] })],
+    // Adding a known torrent adds to its labels, and the one above already has the maximum.
+    ['labels.0', 50, (n) => ({ ...paused, source: otherSource, labels: ['x'.repeat(n)] })],
     ['up', Number.MAX_SAFE_INTEGER, (up) => ({ command: 'limit', up })],
   ]
   for (const [field, max, command] of limits) {
     await link.request(command(max))
-    await assert.rejects(link.request(command(max + 1)), ({ message }: Error) => message.startsWith(`${field}: `))
+    await assert.rejects(link.request(command(max + 1)), ({ message }: Error) =>
+      message.startsWith(`${field}: `),
+    )
   }
 })
 

@@ -13,7 +13,7 @@ import { decodeExtendedHandshake } from '@skep/wire/bittorrent/extensions.ts'
 import { decodeLocalAnnounce, LSD_GROUP_4, LSD_PORT } from '@skep/wire/bittorrent/lsd.ts'
 import { encodeHandshake, HANDSHAKE_BYTES, MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { currentLinks } from './discovery/local/multicast-sockets.ts'
-import { agent, folder, seeding, until } from './whole.case.ts'
+import { agent, folder, seeding, until } from './running-agent.case.ts'
 
 /** Listen on all interfaces, because LSD announces can come from any of this machine's addresses. */
 const EVERYWHERE = { lsd: true, listenHost: '0.0.0.0' }

@@ -16,7 +16,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { agent, folder, seeding, until } from './whole.case.ts'
+import { agent, folder, seeding, until } from './running-agent.case.ts'
 
 const SHM = '/dev/shm'
 const twoDisks = existsSync(SHM) && statSync(SHM).dev !== statSync(tmpdir()).dev
@@ -33,7 +33,11 @@ async function published(t: TestContext) {
   const files = join(baseDir, 'files')
   mkdirSync(join(files, 'film'))
   for (let i = 0; i < FILES; i++) writeFileSync(join(files, 'film', String(i)), `film ${i}`)
-  const { infoHash } = await opened.link.request({ command: 'publish', path: join(files, 'film'), version: 'v1' })
+  const { infoHash } = await opened.link.request({
+    command: 'publish',
+    path: join(files, 'film'),
+    version: 'v1',
+  })
   await until(opened.link, seeding)
   return { ...opened, open, torrent: infoHash, files, other }
 }

@@ -13,8 +13,8 @@ import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { AgentClient, AgentRequest } from './commands/connection.ts'
 import { watch } from './commands/watch.ts'
 import type { AgentConfig } from './options.ts'
+import { agent } from './running-agent.case.ts'
 import { PIECE_BYTES, Seeder, type TestTorrent, testTorrent } from './seeder.case.ts'
-import { agent } from './whole.case.ts'
 
 /** The tests mostly wait for state updates, so they run concurrently. */
 export const CONCURRENT = { concurrency: 12 }
@@ -148,7 +148,9 @@ export class Fixture {
     wanted: TorrentRow['state'] | ((row: TorrentRow) => boolean),
   ): Promise<TorrentRow> {
     const reached = typeof wanted === 'string' ? (row: TorrentRow) => row.state === wanted : wanted
-    let row = (await this.link.request({ command: 'list' })).torrents.find((torrent) => torrent.infoHash === infoHash)
+    let row = (await this.link.request({ command: 'list' })).torrents.find(
+      (torrent) => torrent.infoHash === infoHash,
+    )
     if (row === undefined || !reached(row))
       await watch(this.link, AbortSignal.timeout(WAIT_MS), ({ torrents }) => {
         row = torrents.find((torrent) => torrent.infoHash === infoHash)

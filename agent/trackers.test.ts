@@ -11,8 +11,8 @@ import { json } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { startFakeTracker } from './discovery/trackers/sim/tracker.ts'
+import { agent, folder, seeding, until } from './running-agent.case.ts'
 import { hash } from './storage/hashing/hash.ts'
-import { agent, folder, seeding, until } from './whole.case.ts'
 
 test('announces `completed` once after a download, and never for data that already existed', async (t) => {
   const tracker = await startFakeTracker()
@@ -26,7 +26,11 @@ test('announces `completed` once after a download, and never for data that alrea
   // The other trackers are fallbacks in case the first one fails.
   const trackers = [tracker.udp, 'udp://127.0.0.1:1', 'udp://127.0.0.1:2']
   const agents = await Promise.all(baseDirs.map((baseDir) => agent(baseDir, { trackers })))
-  const [publisher, downloader, leecher] = agents as [(typeof agents)[0], (typeof agents)[0], (typeof agents)[0]]
+  const [publisher, downloader, leecher] = agents as [
+    (typeof agents)[0],
+    (typeof agents)[0],
+    (typeof agents)[0],
+  ]
   const path = join(baseDirs[0], 'files', 'one')
   const { infoHash } = await publisher.link.request({ command: 'publish', path, version: 'v1' })
   const { torrent } = await publisher.link.request({ command: 'export', torrent: infoHash })
@@ -72,7 +76,9 @@ test('adding a torrent again adds its new trackers', async (t) => {
   // This is a loopback URL, which is allowed only if the user specifies it.
   assert.equal((await add([userTracker.udp])).known, false)
   assert.equal((await add([torrentTracker.http], [userTracker.udp, torrentTracker.http])).known, true)
-  await Promise.all([userTracker, torrentTracker].map((one) => one.waitForAnnounce(({ event }) => event === 'started')))
+  await Promise.all(
+    [userTracker, torrentTracker].map((one) => one.waitForAnnounce(({ event }) => event === 'started')),
+  )
   await stop()
   assert.deepEqual(
     [userTracker, torrentTracker].map(({ announces }) => announces.map(({ event }) => event)),
@@ -99,7 +105,11 @@ test('sends a passkey to its tracker and omits it from all output that is shared
   assert.equal(published.omittedTrackersCount, 2)
   const { infoHash } = published
   const exported = await publisher.link.request({ command: 'export', torrent: infoHash })
-  const details = await publisher.link.request({ command: 'show', torrent: infoHash, parts: ['trackers', 'files'] })
+  const details = await publisher.link.request({
+    command: 'show',
+    torrent: infoHash,
+    parts: ['trackers', 'files'],
+  })
   const file = await readFile(published.torrent, 'latin1')
   for (const text of [JSON.stringify([published, details, exported]), atob(exported.torrent), file])
     assert.doesNotMatch(text, new RegExp(passkey))
@@ -150,7 +160,11 @@ test('does not announce `completed` after a restart or when existing files are s
   await tracker.waitForAnnounce(() => true)
   // The reselected file is still complete.
   for (const priority of ['skip', 'normal'] as const)
-    await downloader.link.request({ command: 'prioritize', torrent: infoHash, files: [{ file: 0, priority }] })
+    await downloader.link.request({
+      command: 'prioritize',
+      torrent: infoHash,
+      files: [{ file: 0, priority }],
+    })
   await until(downloader.link, seeding)
   await downloader.link.request({ command: 'pause', torrents: [infoHash] })
   const paused = await until(downloader.link, ({ state }) => state === 'paused')

@@ -33,7 +33,8 @@ const loadSettings = async () => (await import('./views/settings.tsx')).Settings
 const loadAllAgents = async () => (await import('./views/all-agents.tsx')).AllAgents
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
 const loadKeptFiles = async () => (await import('./components/kept-files.tsx')).KeptFilesDialog
-const loadSlowDown = async () => (await import('./components/forms/slow-down.tsx')).AlternativeLimitsDialog
+const loadSlowDown = async () =>
+  (await import('./components/forms/alternative-limits.tsx')).AlternativeLimitsDialog
 
 /** The alternative limits while the user is asked for their values; otherwise null. */
 const unsetLimits = signal<Settings['alternative'] | null>(null)

@@ -9,7 +9,7 @@ import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
-import { agent, folder } from '../whole.case.ts'
+import { agent, folder } from '../running-agent.case.ts'
 import { ADD_COMMANDS } from './add.ts'
 import type { AgentClient } from './connection.ts'
 
@@ -29,7 +29,11 @@ async function run(link: AgentClient, name: string, options: Record<string, unkn
 test('add continues after an invalid source and reports every result', async (t) => {
   const baseDir = await folder(t)
   const { link } = await agent(baseDir)
-  const [missing, broken, list] = [join(baseDir, 'missing'), join(baseDir, 'b.torrent'), join(baseDir, 'c.magnet')]
+  const [missing, broken, list] = [
+    join(baseDir, 'missing'),
+    join(baseDir, 'b.torrent'),
+    join(baseDir, 'c.magnet'),
+  ]
   await writeFile(broken, 'junk')
   await writeFile(list, `${magnet('4')}\n`)
   const pasted = `${magnet('2')}\nmagnet:?dn=x\n${'3'.repeat(40)}`

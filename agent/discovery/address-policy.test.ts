@@ -16,7 +16,7 @@ const OWN_NETWORKS = [network('192.168.5.7', 24), network('fd00:5::7', 64)]
 
 test('classifies addresses by scope and decides whether a torrent may reach them', async () => {
   const addressPolicy = newAddressPolicy([], () => OWN_NETWORKS)
-  await runCases(new URL('testdata/reach.txt', import.meta.url), (c) =>
+  await runCases(new URL('testdata/address-policy.txt', import.meta.url), (c) =>
     c.input
       .split('\n')
       .map((line) => line.split(/\s/)[0]!)

@@ -1,9 +1,9 @@
-// Which addresses a torrent, a tracker, a redirect, a web seed or a page may make this machine reach. Whoever
-// writes a URL into a torrent may want the request to come from inside: to a router's page, to another
-// program on this machine, to a cloud's metadata (docs/agent/security.md). A name is looked up once, and the
-// address that was judged is the one that is dialled. Refuses: loopback, link-local, private and special
-// addresses, unless the user named that very host and port, or this machine is on that private network
-// itself.
+// SSRF protection: decides which addresses the agent may connect to for a URL from a torrent, a tracker, a
+// redirect or the web UI. Such a URL could target a router, another local program or a cloud metadata service
+// (docs/agent/security.md). A host name is resolved once, and the checked address is the one that is dialed.
+//
+// Rejects loopback, link-local, private and reserved addresses. The exceptions are a host and port that the
+// user configured, and a private network that this machine is on.
 
 import { networkInterfaces } from 'node:os'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
@@ -97,7 +97,9 @@ export function isNeighbor(address: string, networks: readonly Network[] = ownNe
 /** Maximum number of addresses used per name. */
 const MAX_ADDRESSES = 16
 
-/** Creates the policy. `allowedUrls` is passed to `AddressPolicy.allow`. The other parameters are for tests. */
+/**
+ * Creates the policy. `allowedUrls` is passed to `AddressPolicy.allow`. The other parameters are for tests.
+ */
 export function newAddressPolicy(
   allowedUrls: readonly string[],
   networks: () => readonly Network[] = ownNetworks,
@@ -109,7 +111,8 @@ export function newAddressPolicy(
       if (hostPort !== null) allowedHostPorts.add(`${hostPort.host} ${hostPort.port}`)
   }
   allow(allowedUrls)
-  const isAllowlisted = ({ host, port }: HostPort): boolean => allowedHostPorts.has(`${host.toLowerCase()} ${port}`)
+  const isAllowlisted = ({ host, port }: HostPort): boolean =>
+    allowedHostPorts.has(`${host.toLowerCase()} ${port}`)
   const rejectionReason = (address: string, hostPort: HostPort): string | null => {
     const bytes = bytesOf(address)
     const scope = scopeOf(address)
@@ -129,7 +132,8 @@ export function newAddressPolicy(
       if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, MAX_ADDRESSES) }
       const [first] = found
       const resolvesTo = first === hostPort.host ? '' : `resolves to ${first}, which `
-      const reason = first === undefined ? 'cannot be resolved' : `${resolvesTo}${rejectionReason(first, hostPort)}`
+      const reason =
+        first === undefined ? 'cannot be resolved' : `${resolvesTo}${rejectionReason(first, hostPort)}`
       return { ok: false, reason: `${hostPort.host} ${reason}` }
     },
   }

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { AgentClient } from '../commands/connection.ts'
+import { agent, folder } from '../running-agent.case.ts'
 import { readTorrent } from './sources.ts'
-import { agent, folder } from '../whole.case.ts'
 
 const KEY = 'Zq7secretkey'
 const HOST = '127.0.0.1:1'
@@ -22,7 +22,12 @@ const PERSONAL = [
 ]
 
 /** Adds a paused torrent with these top-level fields, and exports it with and without passkeys. */
-async function exported(link: AgentClient, name: string, isPrivate: boolean, fields: Record<string, Encodable>) {
+async function exported(
+  link: AgentClient,
+  name: string,
+  isPrivate: boolean,
+  fields: Record<string, Encodable>,
+) {
   const pieces = hash('sha1', 'a', 'buffer')
   const info = { name, length: 1, 'piece length': 16_384, pieces, private: Number(isPrivate) }
   const original = encode({ ...fields, info }).toBase64()

@@ -13,8 +13,8 @@ import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import type { AgentClient } from '../commands/connection.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
+import { agent, folder, seeding, until } from '../running-agent.case.ts'
 import { hash } from '../storage/hashing/hash.ts'
-import { agent, folder, seeding, until } from '../whole.case.ts'
 import { findSource, peersOf, readTorrent } from './sources.ts'
 
 const DATA = randomBytes(1000)

@@ -1,11 +1,11 @@
-// What a cluster is told by its typed service (docs/reference/tracker-api.md), so that it shows more than
-// hashes and addresses: name and size of what was published here, and the agent's own name. Refuses: to
-// insist: other trackers have no such service, and a cluster may let nobody in.
+// Reports the agent's name, and the name and size of its published torrents, to a Skep tracker's gRPC/Connect
+// API (docs/reference/tracker-api.md). Reports are best effort, because other trackers have no such API and a
+// cluster may deny access.
 
 import { setTimeout } from 'node:timers/promises'
-import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
+import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { publishedName } from '@skep/wire/tracker/published-name.ts'
 import type { SessionContext } from './context.ts'
 

@@ -3,8 +3,8 @@
 
 import { Random } from '@skep/testing/sim/random.ts'
 import { bytesOfBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
+import { injectRandomFault } from './faults.ts'
 import type { Member, MemberOptions } from './member.ts'
-import { injectRandomFault } from './disturbances.ts'
 import { World } from './world.ts'
 
 export type SwarmOptions = {
@@ -92,7 +92,11 @@ export class Swarm {
     this.expected = options.agents - options.corrupters
     const all = new Uint8Array(bytesOfBits(options.pieces))
     for (let piece = 0; piece < options.pieces; piece++) setBit(all, piece)
-    this.seeder = this.join({ ...this.newMemberOptions('seeder', 1), upBytesPerSecond: SEEDER_SPEED, have: all })
+    this.seeder = this.join({
+      ...this.newMemberOptions('seeder', 1),
+      upBytesPerSecond: SEEDER_SPEED,
+      have: all,
+    })
     const copyMs = (this.world.contents.lengthBytes * 1000) / SEEDER_SPEED
     for (let i = 0; i < options.agents; i++) {
       const maxDelayMs = this.random.chance(EARLY_SHARE) ? copyMs / 3 : 3 * copyMs
@@ -187,7 +191,8 @@ export class Swarm {
       if (random.chance(LEAVE_SHARE))
         world.clock.after(random.exponential(STAY_MS), () => {
           // The last few complete agents stay to seed.
-          if (this.agents.filter((agent) => !agent.hasLeft && agent.torrent.complete).length > 3) world.leave(member)
+          if (this.agents.filter((agent) => !agent.hasLeft && agent.torrent.complete).length > 3)
+            world.leave(member)
         })
     }
   }
@@ -197,7 +202,8 @@ export class Swarm {
     let min = Number.POSITIVE_INFINITY
     for (let piece = 0; piece < pieces; piece++) {
       let copies = 0
-      for (const { torrent, hasLeft } of this.agents) copies += Number(!hasLeft && hasBit(torrent.have, piece))
+      for (const { torrent, hasLeft } of this.agents)
+        copies += Number(!hasLeft && hasBit(torrent.have, piece))
       min = Math.min(min, copies)
     }
     return min
@@ -216,7 +222,8 @@ export class Swarm {
 
   private evaluate(seconds: number | null): Outcome {
     const { agents, copies, crashes, world } = this
-    const sum = (valueOf: (member: Member) => number): number => agents.reduce((all, one) => all + valueOf(one), 0)
+    const sum = (valueOf: (member: Member) => number): number =>
+      agents.reduce((all, one) => all + valueOf(one), 0)
     const wasted = sum(({ torrent }) => torrent.wastedBytes) / sum(({ torrent }) => torrent.downBytes)
     const sent = agents
       .map(({ torrent }) => torrent.upBytes / world.contents.lengthBytes)
@@ -227,7 +234,8 @@ export class Swarm {
     if (seconds === null) failures.push(`${unfinished} agents have not finished`)
     if (copies !== null && copies < MIN_COPIES)
       failures.push(`a piece had ${copies} copies when the seeder left; expected at least ${MIN_COPIES}`)
-    if (wasted > MAX_WASTED) failures.push(`${(100 * wasted).toFixed(1)} % of the downloaded bytes were wasted`)
+    if (wasted > MAX_WASTED)
+      failures.push(`${(100 * wasted).toFixed(1)} % of the downloaded bytes were wasted`)
     if (sentMax > MAX_COPIES_SENT) failures.push(`an agent sent ${sentMax.toFixed(1)} copies`)
     if (sentMedian < MIN_MEDIAN_COPIES_SENT)
       failures.push(`the median agent uploaded ${sentMedian.toFixed(2)} copies`)

@@ -2,10 +2,10 @@
 // duplicate connections and connections between two seeders.
 
 import { fillSlots, rechoke } from './choker.ts'
-import type { Effects, PeerInfo, Rank } from './state/events.ts'
 import { removeAvailability, updateInterest } from './picking/interest.ts'
-import { Peer } from './state/peer.ts'
 import { releaseRequests } from './picking/requests.ts'
+import type { Effects, PeerInfo, Rank } from './state/events.ts'
+import { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Dialing stops at this share of the connection limit. The rest is left for incoming connections. */
@@ -152,8 +152,7 @@ export function listensAt(t: Torrent, peer: Peer, port: number): void {
 /** Dials candidates until the outgoing slots are full. */
 export function dial(t: Torrent, effects: Effects): void {
   if (t.paused) return
-  let freeSlots =
-    Math.ceil(t.settings.maxConnections * OUTGOING_SHARE) - t.peers.size - t.candidates.dialing
+  let freeSlots = Math.ceil(t.settings.maxConnections * OUTGOING_SHARE) - t.peers.size - t.candidates.dialing
   if (freeSlots <= 0 && t.nowMs - t.replacedMs >= REPLACE_MS && idlest(t) !== null) {
     t.replacedMs = t.nowMs
     freeSlots = 1
@@ -171,9 +170,10 @@ export function dial(t: Torrent, effects: Effects): void {
  */
 export function dropUseless(t: Torrent, peer: Peer, effects: Effects): void {
   if (!t.complete || peer.rank === 'pinned') return
-  // In a torrent without pieces everybody has all of them, even a peer that still needs the metadata.
+  // In a torrent without pieces every peer has all of them, even a peer that still needs the metadata.
   const full = peer.pieces > 0 && peer.pieces === t.contents.piecesCount
-  if (full || (peer.uploadOnly && !peer.peerInterested)) dropPeer(t, peer, 'neither side is interested', effects)
+  if (full || (peer.uploadOnly && !peer.peerInterested))
+    dropPeer(t, peer, 'neither side is interested', effects)
 }
 
 /** Applies a user-assigned rank to an address. */

@@ -8,7 +8,7 @@ import { appendFile, mkdir, readFile, rm, stat, symlink, utimes, writeFile } fro
 import { basename, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
-import { agent, folder, seeding, until } from '../whole.case.ts'
+import { agent, folder, seeding, until } from '../running-agent.case.ts'
 import { type PublishOptions, publishFolder } from './publish-dir.ts'
 
 /** Starts the publisher on an empty directory. The test triggers each scan. */
@@ -17,7 +17,11 @@ async function watched(t: TestContext) {
   const [looks, stop, events] = [new EventEmitter(), new AbortController(), [] as string[]]
   const torrents = new Map<string, ReturnType<PublishOptions['torrents']>[number]>()
   void publishFolder({
-    ...{ folder: baseDir, signal: stop.signal, log: openLogger({ level: 'silent', format: 'json', name: '' }) },
+    ...{
+      folder: baseDir,
+      signal: stop.signal,
+      log: openLogger({ level: 'silent', format: 'json', name: '' }),
+    },
     torrents: () => [...torrents.values()],
     async publish(origin) {
       const name = basename(origin.path)
@@ -57,7 +61,8 @@ test('hidden names, links and downloads are not published', async (t) => {
   torrents.set('a', { ...download, folder: baseDir, names: { 0: 'film (2)' } })
   torrents.set('b', { ...download, folder: join(baseDir, 'films') })
   await mkdir(join(baseDir, 'films'))
-  for (const name of ['.part', 'film (2)', 'films/film', 'film (2)b']) await writeFile(join(baseDir, name), 'a')
+  for (const name of ['.part', 'film (2)', 'films/film', 'film (2)b'])
+    await writeFile(join(baseDir, name), 'a')
   await symlink(join(baseDir, 'films'), join(baseDir, 'link'))
   assert.deepEqual([await scan(), await scan()], ['', '+film (2)b'])
 })

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { agent, folder, until } from '../whole.case.ts'
+import { agent, folder, until } from '../running-agent.case.ts'
 
 const magnet = (name: string): string => `magnet:?xt=urn:btih:${name.repeat(40)}&dn=${name}`
 

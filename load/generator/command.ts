@@ -3,7 +3,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { type Command, Flag, InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { printErrorLines, parseOr } from '@skep/cli/errors.ts'
+import { parseOr, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { residentBytes } from '../stats/process-cost.ts'
 import { fixed, short, table } from '../stats/table.ts'
@@ -49,7 +49,8 @@ export type Options = {
 
 const numberInRange = (min: number, max: number) => (text: string) => {
   const value = Number(text)
-  if (!(value >= min && value <= max)) throw new InvalidArgumentError(`It must be a number from ${min} to ${max}`)
+  if (!(value >= min && value <= max))
+    throw new InvalidArgumentError(`It must be a number from ${min} to ${max}`)
   return value
 }
 const readMix = (text: string): readonly [number, number, number] => {
@@ -90,8 +91,16 @@ function command(): Command {
     .option('--burst <n>', 'With --rate: number of requests that are sent together.', wholeNumber(1, 60), 1)
     .option('--seconds <s>', 'Duration of the measurement.', numberInRange(0.1, MAX_SECONDS), 10)
     .option('--warm <s>', 'Warm-up time before the measurement.', numberInRange(0, 600), 1)
-    .option('--timeout <s>', 'Time after which a request without a response counts as lost.', numberInRange(0.01, 60), 1)
-    .option('--no-preload', 'Skip preloading, because the tracker already has the peers (same sizes, seed and sources).')
+    .option(
+      '--timeout <s>',
+      'Time after which a request without a response counts as lost.',
+      numberInRange(0.01, 60),
+      1,
+    )
+    .option(
+      '--no-preload',
+      'Skip preloading, because the tracker already has the peers (same sizes, seed and sources).',
+    )
     .option('--no-verify', 'Count responses without verifying them.')
     .option('--sources <n>', 'Number of source addresses.', wholeNumber(1, MAX_SOURCES), 8)
     .option('--source <addresses>', 'Source addresses, separated by commas.', list)
@@ -102,7 +111,7 @@ function command(): Command {
     )
     .option(
       '--pid <pids>',
-      "Process IDs of a local tracker, to read its CPU time and memory from /proc.",
+      'Process IDs of a local tracker, to read its CPU time and memory from /proc.',
       (text) => list(text).map(wholeNumber(1, 2 ** 31)),
       [] as number[],
     )
@@ -243,7 +252,7 @@ function describe(report: Report): string {
   if (report.preload !== undefined)
     rows.push(['preload', `${fixed(report.preload.seconds)} s, ${report.preload.missing} without a response`])
   rows.push(
-    ['answers/s', short(m.answersPerSecond)],
+    ['responses/s', short(m.answersPerSecond)],
     ['announces, scrapes, connects', `${m.counts.announces}, ${m.counts.scrapes}, ${m.counts.connects}`],
     ['first joins/s', short(m.joinsPerSecond)],
     ['peers per announce', fixed(m.peersPerAnnounce)],

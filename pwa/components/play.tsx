@@ -4,11 +4,11 @@
 
 import type { Media } from '@skep/wire/agent/control.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { send, showCommandError } from '../state/outbox.ts'
 import { percent } from '../model/format.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
+import { send, showCommandError } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
 import { paired } from '../state/store.ts'
-import { lazyMessages } from '../state/lazy-messages.ts'
 import { Icon } from './icon.tsx'
 
 const PLAYABLE = /\.(mp4|m4v|webm|mkv|mov|mp3|m4a|ogg|oga|opus|flac|wav)$/i
@@ -90,7 +90,15 @@ export function Play({ infoHash, file, path }: Props) {
   )
 }
 
-function PlayerContent({ path, address, progress: share }: { path: string; address: string; progress: number }) {
+function PlayerContent({
+  path,
+  address,
+  progress: share,
+}: {
+  path: string
+  address: string
+  progress: number
+}) {
   if (address === '')
     return (
       <label>
@@ -100,10 +108,10 @@ function PlayerContent({ path, address, progress: share }: { path: string; addre
     )
   if (!PLAYABLE.test(path)) return <bdi>{nameOf(path)}</bdi>
   return AUDIO.test(path) ? (
-    // biome-ignore lint/a11y/useMediaCaption: the torrent's own tracks are what there is
+    // biome-ignore lint/a11y/useMediaCaption: only the tracks inside the file are available
     <audio src={address} controls autoplay />
   ) : (
-    // biome-ignore lint/a11y/useMediaCaption: the torrent's own tracks are what there is
+    // biome-ignore lint/a11y/useMediaCaption: only the tracks inside the file are available
     <video src={address} controls autoplay playsInline />
   )
 }

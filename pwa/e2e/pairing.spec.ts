@@ -48,15 +48,15 @@ test('pairs a device by a single-use URL or code, and locks out a revoked device
 })
 
 test('pairs with a second agent from the settings, and remembers it', async ({ testbed }) => {
-  const [ownToken, away] = [await testbed.agent('home'), await testbed.agent('away')]
+  const [home, away] = [await testbed.agent('home'), await testbed.agent('away')]
   await away.publishRandom('remote.bin', 1 << 18)
-  const page = await testbed.open(ownToken.url, PHONE)
+  const page = await testbed.open(home.url, PHONE)
   await page.getByRole('link', { name: 'Settings' }).click()
   const { address } = JSON.parse(await away.run('pair', '--json')) as { address: string }
   await page.getByLabel('Agent URL').fill(address)
   await page.getByRole('button', { name: 'Open' }).click()
   await expect(page.getByText('remote.bin')).toBeVisible()
-  await page.goto(`${ownToken.origin}/#/settings`)
+  await page.goto(`${home.origin}/#/settings`)
   await page.getByRole('link', { name: new URL(away.origin).host }).click()
   await expect(page.getByText('remote.bin')).toBeVisible()
 })
@@ -68,15 +68,15 @@ test('reaches two agents through any replica, and reconnects when their replica 
   const { agent, httpPorts, pids } = await startCluster(testbed, { SKEP_RELAY_AGENTS: 'anyone' })
   const [first, second] = [...httpPorts.values()]
   const relays = [...httpPorts.values()].map((port) => `http://127.0.0.1:${port}`).join()
-  const [ownToken, work] = await Promise.all(
+  const [home, work] = await Promise.all(
     ['home', 'work'].map((name) => testbed.agent(name, ['--relay', relays, '--name', name])),
   )
-  await Promise.all([publish(ownToken!, 'one.bin'), publish(work!, 'two.bin')])
+  await Promise.all([publish(home!, 'one.bin'), publish(work!, 'two.bin')])
   const page = await (await testbed.context(PHONE)).newPage()
   // Pair by the QR code's URL, through a different replica than the one the agents are connected to.
-  await page.goto((await offerOf(ownToken!)).relayed.replace(`:${first}/`, `:${second}/`))
+  await page.goto((await offerOf(home!)).relayed.replace(`:${first}/`, `:${second}/`))
   await expect(page.getByText('one.bin')).toBeVisible()
-  await uploadLargeTorrent(page, ownToken!.downloads)
+  await uploadLargeTorrent(page, home!.downloads)
   await page.evaluate("location.hash = '#/'")
   // Pair by code alone, trying a wrong one first.
   await page.getByRole('link', { name: 'Settings' }).click()
@@ -105,7 +105,7 @@ test('reaches two agents through any replica, and reconnects when their replica 
   await page.getByRole('link', { name: 'work' }).click()
   await expect(row('two.bin', 'work')).toBeVisible()
   process.kill([...pids.values()][0]!, 'SIGKILL')
-  await publish(ownToken!, 'three.bin')
+  await publish(home!, 'three.bin')
   await expect(row('three.bin', 'home')).toBeVisible()
   await page.getByRole('button', { name: 'Pause: three.bin, home' }).click()
   await expect(page.getByRole('button', { name: 'Resume: three.bin, home' })).toBeVisible()

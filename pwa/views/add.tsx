@@ -4,12 +4,12 @@
 import type { Added } from '@skep/wire/agent/control.ts'
 import { linkLabel } from '@skep/wire/bittorrent/source-list.ts'
 import { useState } from 'preact/hooks'
-import { send } from '../state/outbox.ts'
-import { pendingFiles as files } from '../state/launch.ts'
-import { fragmentOf } from '../model/route.ts'
-import { type LinkSource, type Source, sourcesOf } from '../model/source.ts'
 import { Icon } from '../components/icon.tsx'
 import { Switch } from '../components/switch.tsx'
+import { fragmentOf } from '../model/route.ts'
+import { type LinkSource, type Source, sourcesOf } from '../model/source.ts'
+import { pendingFiles as files } from '../state/launch.ts'
+import { send } from '../state/outbox.ts'
 import { messages } from '../state/preferences.ts'
 import '../styles/screens.css'
 
@@ -35,7 +35,9 @@ export function Add({ prefill }: { prefill: string }) {
     const lines = failed.map(
       ({ input, reason }) => `${input instanceof File ? input.name : linkLabel(linkOf(input))}: ${reason}`,
     )
-    setProblem([...(added.length > 0 ? [t.addedCount(added.length, inputs.length)] : []), ...lines].join('\n'))
+    setProblem(
+      [...(added.length > 0 ? [t.addedCount(added.length, inputs.length)] : []), ...lines].join('\n'),
+    )
   }
   const submit = (event: Event): void => {
     event.preventDefault()
@@ -97,7 +99,7 @@ async function addAll(inputs: readonly Input[], start: 'now' | 'metadata') {
   return { added, failed }
 }
 
-/** Returns the address of the screen that shows them. */
+/** Returns the URL fragment of the screen that shows the added torrents. */
 function screenOf([first, second]: readonly Added[]): string {
   return first === undefined || second !== undefined
     ? fragmentOf({ screen: 'transfers' })

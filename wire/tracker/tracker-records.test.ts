@@ -29,7 +29,7 @@ test("rewrites an announce URL according to the host's record", () => {
     ['udp://t.example:1337', both, ['udp://t.example:1337']],
     ['http://t.example:6969/a?x', both, ['udp://t.example:1337/a?x', 'http://t.example:80/a?x']],
     ['udp://t.example:6969', both, ['udp://t.example:1337/announce', 'http://t.example:80/announce']],
-    ['https://t.example/t/TICKET/announce', both, ['https://t.example:80/t/TICKET/announce']],
+    ['https://t.example/t/PASSKEY/announce', both, ['https://t.example:80/t/PASSKEY/announce']],
     ['https://t.example/announce', parse('BITTORRENT UDP:1337'), []],
     ['http://t.example/announce', parse('BITTORRENT DENY ALL'), []],
   ] as const)

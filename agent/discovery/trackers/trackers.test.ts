@@ -6,8 +6,8 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { after, test } from 'node:test'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
-import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
 import { type Hmac, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
+import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
 import { newAddressPolicy } from '../address-policy.ts'
 import { type AnnounceContext, signerFor } from './announce.ts'
 import { Signer } from './signer.ts'
@@ -55,7 +55,7 @@ const torrent = (
 test('two agents find each other over UDP and HTTP, and announce started, completed and stopped', async () => {
   for (const protocol of ['udp', 'http'] as const) {
     const tracker = await fakeTracker()
-    const url = `${tracker[protocol]}?ticket=secret`
+    const url = `${tracker[protocol]}?passkey=secret`
     const seeder = agent([url], 7001)
     seeder.add(torrent([[url]], { infoHashes: [HASH, SECOND] }))
     await tracker.waitForAnnounce(({ infoHash }) => infoHash === '20'.repeat(20))
@@ -69,7 +69,7 @@ test('two agents find each other over UDP and HTTP, and announce started, comple
     const [first] = tracker.announces
     assert.equal(first!.numwant, 30)
     assert.equal(first!.key, '0000FEED')
-    assert.match(first!.url, /^\/announce\?ticket=secret/)
+    assert.match(first!.url, /^\/announce\?passkey=secret/)
     const events = tracker.announces.map(
       ({ port, infoHash, event }) => `${port} ${infoHash.slice(0, 2)} ${event}`,
     )
@@ -177,7 +177,10 @@ test('scrapes a paused torrent and falls back to the next tracker on failure', a
     const scraped = Promise.withResolvers<TrackerView>()
     const stop = trackers.scrape(HASH, urls.slice(from), scraped.resolve)
     const { tracker: scrapedBy, seeders, leechers } = await scraped.promise
-    assert.deepEqual([scrapedBy, seeders, leechers], [urls[Math.max(1, from)]!.replace('/announce', ''), 7, 1])
+    assert.deepEqual(
+      [scrapedBy, seeders, leechers],
+      [urls[Math.max(1, from)]!.replace('/announce', ''), 7, 1],
+    )
     stop()
   }
   assert.deepEqual([...failing.announces, ...tracker.announces], [], 'no announce was sent')

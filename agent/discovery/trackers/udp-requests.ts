@@ -58,7 +58,10 @@ export type UdpRequestSpec = {
 type Sent = { transaction: number; sentMs: number; dueMs: number; sent: number }
 
 type Server = Endpoint & {
-  /** A group answers from wherever its leader is (docs/operations/lan-discovery.md). */
+  /**
+   * True for a multicast group. Its responses come from the leader's own address
+   * (docs/operations/lan-discovery.md).
+   */
   readonly isMulticast: boolean
   id: bigint
   idExpiresAtMs: number
@@ -107,7 +110,8 @@ export class UdpRequests {
 
   /** Starts a request. Returns a function that cancels it. */
   request(nowMs: number, spec: UdpRequestSpec): () => void {
-    const penalty = ({ unresponsiveAtMs }: Server): number => (nowMs - unresponsiveAtMs < PENALTY_MS ? unresponsiveAtMs : LONG_AGO)
+    const penalty = ({ unresponsiveAtMs }: Server): number =>
+      nowMs - unresponsiveAtMs < PENALTY_MS ? unresponsiveAtMs : LONG_AGO
     const servers = spec.endpoints.map((endpoint) => this.serverOf(endpoint))
     const request: Pending = {
       spec,
@@ -171,7 +175,8 @@ export class UdpRequests {
       }
       for (const attempt of request.attempts) {
         if (attempt.dueMs > nowMs) continue
-        if (attempt.usesCachedId || attempt.server.idExpiresAtMs <= nowMs) this.renewConnectionId(attempt, nowMs)
+        if (attempt.usesCachedId || attempt.server.idExpiresAtMs <= nowMs)
+          this.renewConnectionId(attempt, nowMs)
         else this.sendRequest(attempt, nowMs)
       }
       if (request.nextMs <= nowMs) this.tryNextEndpoint(request, nowMs)
@@ -217,7 +222,8 @@ export class UdpRequests {
   private sendRequest(attempt: Attempt, nowMs: number): void {
     const { server, request, transaction } = attempt
     attempt.sentMs = nowMs
-    attempt.dueMs = nowMs + (attempt.usesCachedId ? CACHED_ID_TIMEOUT_MS : RETRANSMIT_MS * 2 ** attempt.sent++)
+    attempt.dueMs =
+      nowMs + (attempt.usesCachedId ? CACHED_ID_TIMEOUT_MS : RETRANSMIT_MS * 2 ** attempt.sent++)
     this.send(server, encodeRequest(request.spec.buildRequest(server.id, transaction)))
   }
 

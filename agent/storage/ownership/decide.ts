@@ -2,11 +2,11 @@
 // facts come from inspect.ts.
 
 import {
+  type FileStamp,
   type FileState,
   fileTimeOf,
   hasId,
   isUnchanged,
-  type FileStamp,
   sameSizeAndTime,
 } from '../fs/file-state.ts'
 import { type FileRecord, isWritable, type Role } from '../guard/ledger.ts'
@@ -92,7 +92,7 @@ function isStillOwned({ record, saved, now, evidence, lengthBytes }: FileFacts):
   return evidence.lost !== 'proven' && (record.role === 'overwrite' || !evidence.foreign)
 }
 
-/** What the state of a version without a ledger says about a torrent. */
+/** A torrent's history, from the state files of a version that had no ledger. */
 export type LegacyHistory = {
   /** Milliseconds since the Unix epoch. */
   readonly addedAt: number

@@ -2,16 +2,16 @@
 // new pieces chosen by the picker. In endgame mode, blocks that another peer is slow to deliver are requested
 // a second time.
 
-import { awaited, nextAhead } from './sequential.ts'
-import { BLOCK_BYTES, type PartialPiece } from '../state/partial-piece.ts'
 import type { Effects, PeerNumber } from '../state/events.ts'
-import { suggestedBy } from './fast.ts'
-import { canStart, countStartable, has, mayJoin } from './interest.ts'
+import { BLOCK_BYTES, type PartialPiece } from '../state/partial-piece.ts'
 import type { Peer } from '../state/peer.ts'
 import { RARE } from '../state/picker.ts'
-import { needsOrder, nextInOrder, nextInRun } from './web-seed-ranges.ts'
-import { evictStalledPiece } from './stalled-pieces.ts'
 import type { Torrent } from '../state/torrent.ts'
+import { suggestedBy } from './fast.ts'
+import { canStart, countStartable, has, mayJoin } from './interest.ts'
+import { awaited, nextAhead } from './sequential.ts'
+import { evictStalledPiece } from './stalled-pieces.ts'
+import { needsOrder, nextInOrder, nextInRun } from './web-seed-ranges.ts'
 
 /**
  * The pipeline is refilled once this share of it, or the count below, is free. A write costs nearly as much
@@ -82,7 +82,7 @@ export function fillPipeline(t: Torrent, peer: Peer, effects: Effects): void {
   peer.isStarved = slots > 0
 }
 
-/** Requests pieces in the torrent's order. Returns the room that is left. */
+/** Requests pieces in the torrent's order. Returns the number of request slots left. */
 function requestInOrder(t: Torrent, peer: Peer, slots: number, effects: Effects): number {
   let slotsLeft = slots
   while (slotsLeft > 0) {
@@ -206,7 +206,9 @@ function requestEndgame(t: Torrent, peer: Peer, slots: number, effects: Effects)
   if (t.nowMs < peer.nextDuplicateMs || peer.outstanding >= MAX_DUPLICATES) return
   const before = t.counts.duplicated
   const allowed =
-    MIN_DUPLICATE_BUDGET + DUPLICATE_SHARE * t.contents.piecesCount * t.inFlight.blocksPerPiece - t.counts.duplicated
+    MIN_DUPLICATE_BUDGET +
+    DUPLICATE_SHARE * t.contents.piecesCount * t.inFlight.blocksPerPiece -
+    t.counts.duplicated
   let slotsLeft = Math.min(slots, MAX_DUPLICATES - peer.outstanding, allowed)
   for (const partial of t.inFlight) {
     if (slotsLeft <= 0) break
@@ -258,7 +260,10 @@ function duplicateBlocks(
  * time since its last block.
  */
 const expectedWaitMs = (t: Torrent, { outstanding, downRate, lastProgressMs }: Peer): number =>
-  Math.max(outstanding === 0 ? 0 : t.nowMs - lastProgressMs, downRate === 0 ? 0 : (outstanding * BLOCK_BYTES * 1000) / downRate)
+  Math.max(
+    outstanding === 0 ? 0 : t.nowMs - lastProgressMs,
+    downRate === 0 ? 0 : (outstanding * BLOCK_BYTES * 1000) / downRate,
+  )
 
 /** Refills the pipelines of starved peers after blocks or buffers became free. */
 export function fillStarvedPipelines(t: Torrent, effects: Effects): void {

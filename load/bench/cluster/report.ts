@@ -60,11 +60,16 @@ export function clusterGoals(results: ClusterResults): Goal[] {
     goals.push(goalAtLeast("first joins / etcd's puts", best / etcd.putsPerSecond, MIN_TIMES_ETCD, 'x'))
   for (const { name, ratio } of mix)
     goals.push(
-      goalAtLeast(`mix, ${name}: responses per CPU-second, relative to a single replica`, ratio, MIN_MIX_RATIO, 'x'),
+      goalAtLeast(
+        `mix, ${name}: responses per CPU-second, relative to a single replica`,
+        ratio,
+        MIN_MIX_RATIO,
+        'x',
+      ),
     )
   // Use the rows in which the leader receives the requests. A request to a follower crosses a link once more.
   for (const { name, logBytes, linkBytes } of bytes.filter((row) => row.name.endsWith('the leader'))) {
-    const limit = name.startsWith('a change') ? MAX_CHANGE_BYTES : MAX_REFRESH_BYTES
+    const limit = name.startsWith('change') ? MAX_CHANGE_BYTES : MAX_REFRESH_BYTES
     goals.push(goalAtMost(`${name}: in the log`, logBytes, limit, 'bytes'))
     goals.push(goalAtMost(`${name}: on a link`, linkBytes, limit, 'bytes'))
   }
@@ -79,7 +84,9 @@ export function clusterGoals(results: ClusterResults): Goal[] {
     )
   if (moves !== undefined) {
     goals.push(goalAtMost('leadership transfers: lost requests', moves.unanswered, 0, 'requests'))
-    goals.push(goalAtMost('leadership transfers: max added latency', Math.max(...moves.addedMs), MAX_MOVE_MS, 'ms'))
+    goals.push(
+      goalAtMost('leadership transfers: max added latency', Math.max(...moves.addedMs), MAX_MOVE_MS, 'ms'),
+    )
   }
   if (transfer !== undefined) {
     const { millions, sentMBs, plainMBs, sendingPauseMs, takingPauseMs } = transfer
@@ -112,7 +119,7 @@ const loadCells = (row: LoadRow, name = row.name): string[] => [
 ]
 const OTHER = '  the other checkout'
 const LOAD_HEAD = [
-  ...['answers/s', 'joins/s', 'CPU us', 'CPU us/join', 'cores', 'generator', 'p50 ms', 'p99 ms', 'lost'],
+  ...['responses/s', 'joins/s', 'CPU us', 'CPU us/join', 'cores', 'generator', 'p50 ms', 'p99 ms', 'lost'],
   'held back',
 ]
 const ms = (values: readonly number[]): string[] => [fixed(median(values), 0), fixed(Math.max(...values), 0)]

@@ -159,7 +159,7 @@ async function run(options: Options): Promise<number> {
     const head = [
       'peers',
       'torrents',
-      'answers/s',
+      'responses/s',
       'CPU us',
       'us/join',
       'bytes/peer',

@@ -211,7 +211,7 @@ function report(rounds: ReadonlyMap<Target, readonly Round[]>, generator: string
     (rows[i | 1]!.microseconds / row.microseconds).toFixed(2),
   ])
   process.stdout.write(
-    `${table(['HTTP announce, keep-alive', 'answers/s', 'CPU us', 'speed / constant'], cells)}\n`,
+    `${table(['HTTP announce, keep-alive', 'responses/s', 'CPU us', 'speed / constant'], cells)}\n`,
   )
   process.stdout.write(
     `goal: at most ${GOAL_MICROSECONDS} us of CPU per announce: ${met ? 'met' : 'missed'} (medians; load from ${generator})\n`,

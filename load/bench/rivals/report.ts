@@ -9,7 +9,7 @@ import { ECHO, OURS } from './servers.ts'
 
 const HEAD = [
   'contender',
-  'answers/s',
+  'responses/s',
   'CPU us',
   'over echo us',
   '[quartiles]',
@@ -85,7 +85,7 @@ export function printResults(results: Results): string {
   if (typeof results.scaling === 'string') text += `\nscaling: ${results.scaling}\n`
   else if (results.scaling !== undefined)
     text += `\nscaling\n${table(
-      ['workers', 'answers/s', 'CPU us', 'times one worker'],
+      ['workers', 'responses/s', 'CPU us', 'times one worker'],
       results.scaling.map((row) => [
         String(row.workers),
         short(row.answersPerSecond),

@@ -35,18 +35,18 @@ export class Testbed {
 
   /** Starts an agent without DHT and LSD, so that it knows only the peers that the test gives it. */
   async agent(name = 'agent', more: readonly string[] = []): Promise<RestartableAgent> {
-    const ownToken = join(this.folder, name)
+    const home = join(this.folder, name)
     const [controlPort, peerPort] = (await freePorts(2)) as [number, number]
     let program: Program | undefined
     const start = async (): Promise<void> => {
       const flags = { 'control-port': controlPort, 'listen-port': peerPort }
-      const running = await startAgent({ home: ownToken, flags, more })
+      const running = await startAgent({ home, flags, more })
       program = running.program
       running.remote.close()
     }
     this.defer(() => program?.stop())
     await start()
-    const agent = new Agent(join(ownToken, 'data'), join(ownToken, 'downloads'), controlPort, peerPort)
+    const agent = new Agent(join(home, 'data'), join(home, 'downloads'), controlPort, peerPort)
     return Object.assign(agent, { start, kill: () => program?.kill('SIGKILL') })
   }
 

@@ -8,7 +8,7 @@ import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { notificationFor } from '@skep/wire/agent/notification.ts'
 import { isOnlySeed, slowSeedingLimit } from '@skep/wire/agent/seeding.ts'
 import { NotificationDetector } from './push/events.ts'
-import { agent, folder, seeding, until } from './whole.case.ts'
+import { agent, folder, seeding, until } from './running-agent.case.ts'
 
 const ROW: TorrentRow = {
   ...{ infoHash: 'a'.repeat(40), name: 'film', state: 'seeding', problem: null, progress: 1 },
@@ -35,7 +35,10 @@ test('keeps labels across a restart, and slows and marks a torrent that has reac
   const [dirA, dirB] = [await folder(t), await folder(t)]
   const seeder = await agent(dirA)
   await writeFile(join(dirA, 'files/song'), Buffer.alloc(100_000, 7))
-  const { infoHash: torrent } = await seeder.link.request({ command: 'publish', path: join(dirA, 'files/song') })
+  const { infoHash: torrent } = await seeder.link.request({
+    command: 'publish',
+    path: join(dirA, 'files/song'),
+  })
   const { torrent: bytes } = await seeder.link.request({ command: 'export', torrent })
   const source = { kind: 'torrent', torrent: bytes } as const
   const leecher = await agent(dirB)
@@ -71,7 +74,8 @@ test('notifies once of completion or failure, but not of existing data or a flap
   const downloading: TorrentRow = { ...ROW, state: 'downloading', completedAt: null }
   const full = { ...downloading, problem: 'the disk is full' }
   const detector = new NotificationDetector()
-  const kinds = (row: TorrentRow, nowMs: number): string[] => detector.detect([row], nowMs).map(({ kind }) => kind)
+  const kinds = (row: TorrentRow, nowMs: number): string[] =>
+    detector.detect([row], nowMs).map(({ kind }) => kind)
   assert.deepEqual(kinds(downloading, 0), [])
   assert.deepEqual(kinds(full, 1), ['failed'])
   assert.deepEqual(kinds(downloading, 2), [])

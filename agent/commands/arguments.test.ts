@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
+import { WatchedState } from './agent-state.ts'
+import { hoursText, percent, torrentTable } from './format.ts'
 import { scheduleOf } from './limit.ts'
 import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
-import { hoursText, percent, torrentTable } from './format.ts'
-import { WatchedState } from './agent-state.ts'
 
 const torrent = (infoHash: string, name: string, more: Partial<TorrentRow> = {}): TorrentRow => ({
   ...{ infoHash: infoHash.padEnd(40, '0'), name, state: 'downloading', problem: null, progress: 0.5 },
@@ -45,7 +45,8 @@ test('resolves a file by a path suffix if the suffix is unique', () => {
 
 test('resolves files by index, path or directory, and prefers a path to an index', () => {
   const files = [file(0, 'a/1'), file(1, 'a/2'), file(2, '0'), file(3, 'ab')]
-  const selected = (selector: string): number[] => selectFiles(selector, files).map((selectFile) => selectFile.file)
+  const selected = (selector: string): number[] =>
+    selectFiles(selector, files).map((selectFile) => selectFile.file)
   assert.deepEqual(selected('1'), [1])
   assert.deepEqual(selected('0'), [2])
   assert.deepEqual(selected('a'), [0, 1])

@@ -9,8 +9,8 @@ import { keysOf } from '@skep/cli/options/options.ts'
 import type { Listed, TorrentRow } from '@skep/wire/agent/control.ts'
 import { AgentClient } from './commands/connection.ts'
 import { watch } from './commands/watch.ts'
-import { openAgent } from './startup/agent.ts'
 import { type AgentConfig, TABLE } from './options.ts'
+import { openAgent } from './startup/agent.ts'
 
 const DEFAULTS = Object.fromEntries(
   keysOf(TABLE).map((key) => [key, TABLE.options[key].default]),
@@ -47,7 +47,10 @@ export async function agent(baseDir: string, more: Partial<AgentConfig> = {}) {
 }
 
 /** Resolves with the first torrent that satisfies the predicate. */
-export async function until(link: AgentClient, predicate: (torrent: TorrentRow) => boolean): Promise<TorrentRow> {
+export async function until(
+  link: AgentClient,
+  predicate: (torrent: TorrentRow) => boolean,
+): Promise<TorrentRow> {
   let found: TorrentRow | undefined
   await watch(link, new AbortController().signal, ({ torrents }: Listed) => {
     found = torrents.find(predicate)

@@ -7,7 +7,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { agent, folder, seeding, until } from './whole.case.ts'
+import { agent, folder, seeding, until } from './running-agent.case.ts'
 
 test('a torrent waits for its missing directory while a torrent in another directory keeps seeding', async (t) => {
   const baseDir = await folder(t)
@@ -15,7 +15,10 @@ test('a torrent waits for its missing directory while a torrent in another direc
   for (const name of ['gone', 'there']) {
     await mkdir(join(baseDir, 'files', name))
     await writeFile(join(baseDir, 'files', name, 'data'), randomBytes(100_000))
-    const { infoHash } = await first.link.request({ command: 'publish', path: join(baseDir, 'files', name, 'data') })
+    const { infoHash } = await first.link.request({
+      command: 'publish',
+      path: join(baseDir, 'files', name, 'data'),
+    })
     await until(first.link, (row) => row.infoHash === infoHash && seeding(row))
   }
   await first.stop()

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { agent, folder, seeding, until } from './whole.case.ts'
+import { agent, folder, seeding, until } from './running-agent.case.ts'
 
 test('responds to all concurrent limit changes and applies the last one', async (t) => {
   const { link } = await agent(await folder(t))
@@ -57,7 +57,10 @@ test('reports errors and keeps running while the data directory is unavailable',
   const torrents = join(baseDir, 'data/torrents')
   await rm(torrents, { recursive: true })
   await writeFile(torrents, 'no folder')
-  await assert.rejects(link.request({ command: 'pause', torrents: [torrent] }), /cannot save the state: ENOTDIR/)
+  await assert.rejects(
+    link.request({ command: 'pause', torrents: [torrent] }),
+    /cannot save the state: ENOTDIR/,
+  )
   await until(link, ({ state }) => state === 'paused')
   await rm(torrents)
   await mkdir(torrents)
