@@ -19,7 +19,7 @@ async function waitForFileEvent(path: string, name: string): Promise<void> {
 test('adds a .torrent file from the watch directory once, after it is completely written', async (t) => {
   const baseDir = await folder(t)
   const watchDir = join(baseDir, 'watched')
-  const { link } = await agent(baseDir, { watchDir })
+  const { client } = await agent(baseDir, { watchDir })
   const torrent = new URL('../wire/testdata/metainfo/v1.torrent', import.meta.url)
   const bytes = await readFile(torrent)
   const path = join(watchDir, 'some.torrent')
@@ -27,7 +27,7 @@ test('adds a .torrent file from the watch directory once, after it is completely
   await writeFile(path, bytes.subarray(0, 100))
   await writeFile(path, bytes)
   await renamed
-  assert.deepEqual((await link.request({ command: 'list' })).torrents.length, 1)
+  assert.deepEqual((await client.request({ command: 'list' })).torrents.length, 1)
 })
 
 test('downloads a published torrent according to file priorities and keeps its settings across a restart', async (t) => {
@@ -39,56 +39,61 @@ test('downloads a published torrent according to file priorities and keeps its s
   await writeFile(join(dirA, 'files/album/two.txt'), data[1]!)
   const path = join(dirA, 'files/album')
   // A hybrid torrent has pad files between its files. They do not count in file indexes.
-  const { infoHash: torrent } = await seeder.link.request({ command: 'publish', path, version: 'hybrid' })
-  const exported = await seeder.link.request({ command: 'export', torrent })
+  const { infoHash: torrent } = await seeder.client.request({ command: 'publish', path, version: 'hybrid' })
+  const exported = await seeder.client.request({ command: 'export', torrent })
 
   const leecher = await agent(dirB)
-  const { link } = leecher
+  const { client } = leecher
   const source = { kind: 'torrent', torrent: exported.torrent } as const
-  const added = await link.request({ command: 'add', source, start: 'paused' })
+  const added = await client.request({ command: 'add', source, start: 'paused' })
   assert.deepEqual(added, { infoHash: torrent, name: 'album', known: false })
-  assert.equal((await link.request({ command: 'add', source })).known, true)
-  await link.request({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'skip' }] })
-  await link.request({ command: 'resume', torrents: [torrent] })
-  await until(link, ({ state }) => state === 'downloading')
-  await link.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
-  const partly = await until(link, seeding)
+  assert.equal((await client.request({ command: 'add', source })).known, true)
+  await client.request({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'skip' }] })
+  await client.request({ command: 'resume', torrents: [torrent] })
+  await until(client, ({ state }) => state === 'downloading')
+  await client.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
+  const partly = await until(client, seeding)
   assert.deepEqual([partly.sizeBytes, partly.progress], [data[0]!.length, 1])
   assert.ok((await readFile(join(dirB, 'files/album/one.mp3'))).equals(data[0]!))
 
   // Streaming a file prioritizes the pieces that are still missing.
-  await link.request({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'low' }] })
-  const media = await link.request({ command: 'media', torrent, file: 1 })
+  await client.request({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'low' }] })
+  const media = await client.request({ command: 'media', torrent, file: 1 })
   const played = await fetch(`http://${leecher.control}${media.path}`, {
     headers: { range: 'bytes=1000-199999' },
   })
   assert.equal(played.status, 206)
   assert.ok(Buffer.from(await played.arrayBuffer()).equals(data[1]!.subarray(1000)))
-  await until(link, seeding)
+  await until(client, seeding)
 
   const peer = '9.9.9.9:1000'
-  await link.request({ command: 'prioritize', torrent, peers: [{ peer, priority: 'ban' }], sequential: true })
-  await link.request({ command: 'limit', torrents: [torrent], down: 5000, up: null })
+  await client.request({
+    command: 'prioritize',
+    torrent,
+    peers: [{ peer, priority: 'ban' }],
+    sequential: true,
+  })
+  await client.request({ command: 'limit', torrents: [torrent], down: 5000, up: null })
   await leecher.stop()
 
   const restarted = await agent(dirB)
-  const restored = await until(restarted.link, seeding)
+  const restored = await until(restarted.client, seeding)
   assert.deepEqual([restored.sequential, restored.downLimit, restored.progress], [true, 5000, 1])
-  await restarted.link.request({ command: 'move', torrent, folder: join(dirB, 'files/done') })
-  await until(restarted.link, (row) => row.folder === join(dirB, 'files/done') && seeding(row))
+  await restarted.client.request({ command: 'move', torrent, folder: join(dirB, 'files/done') })
+  await until(restarted.client, (row) => row.folder === join(dirB, 'files/done') && seeding(row))
   assert.equal(existsSync(join(dirB, 'files/album')), false)
-  await restarted.link.request({ command: 'rename', torrent, file: 0, name: 'first.mp3' })
-  await until(restarted.link, seeding)
+  await restarted.client.request({ command: 'rename', torrent, file: 0, name: 'first.mp3' })
+  await until(restarted.client, seeding)
   await writeFile(join(dirB, 'files/done/album/first.mp3'), randomBytes(300_000))
   const [, listed] = await Promise.all([
-    restarted.link.request({ command: 'verify', torrents: [torrent] }),
-    restarted.link.request({ command: 'list' }),
+    restarted.client.request({ command: 'verify', torrents: [torrent] }),
+    restarted.client.request({ command: 'list' }),
   ])
   assert.equal(listed.torrents[0]?.state, 'checking', 'the state is checking as soon as the command returns')
-  assert.equal((await until(restarted.link, ({ state }) => state === 'downloading')).progress < 1, true)
-  await restarted.link.request({ command: 'remove', torrents: [torrent], data: true })
+  assert.equal((await until(restarted.client, ({ state }) => state === 'downloading')).progress < 1, true)
+  await restarted.client.request({ command: 'remove', torrents: [torrent], data: true })
   assert.deepEqual(await readdir(join(dirB, 'files/done/album')), ['first.mp3'], 'the edited file stays')
-  assert.deepEqual((await restarted.link.request({ command: 'list' })).torrents, [])
+  assert.deepEqual((await restarted.client.request({ command: 'list' })).torrents, [])
 })
 
 test('fetches the metadata of a magnet link from a peer, then downloads the selected files', async (t) => {
@@ -99,13 +104,17 @@ test('fetches the metadata of a magnet link from a peer, then downloads the sele
   await writeFile(join(dirA, 'files/album/a'), data)
   await writeFile(join(dirA, 'files/album/b'), data)
   const path = join(dirA, 'files/album')
-  const { infoHash: torrent, magnet } = await seeder.link.request({ command: 'publish', path, version: 'v1' })
+  const { infoHash: torrent, magnet } = await seeder.client.request({
+    command: 'publish',
+    path,
+    version: 'v1',
+  })
 
-  const { link } = await agent(dirB)
+  const { client } = await agent(dirB)
   const source = { kind: 'magnet', magnet: `${magnet}&x.pe=${seeder.peer}&so=1` } as const
-  await link.request({ command: 'add', source, start: 'metadata' })
-  await until(link, ({ state }) => state === 'paused')
-  const { files } = await link.request({ command: 'show', torrent, parts: ['files'] })
+  await client.request({ command: 'add', source, start: 'metadata' })
+  await until(client, ({ state }) => state === 'paused')
+  const { files } = await client.request({ command: 'show', torrent, parts: ['files'] })
   assert.deepEqual(
     files!.map((file) => [file.path, file.priority]),
     [
@@ -113,36 +122,36 @@ test('fetches the metadata of a magnet link from a peer, then downloads the sele
       ['b', 'normal'],
     ],
   )
-  await link.request({ command: 'resume', torrents: [torrent] })
-  assert.equal((await until(link, seeding)).sizeBytes, data.length)
+  await client.request({ command: 'resume', torrents: [torrent] })
+  assert.equal((await until(client, seeding)).sizeBytes, data.length)
   assert.ok((await readFile(join(dirB, 'files/album/b'))).equals(data))
   // A paused torrent still reports its progress and pieces.
-  await link.request({ command: 'pause', torrents: [torrent] })
+  await client.request({ command: 'pause', torrents: [torrent] })
   const peer = (priority: 'ban' | 'normal') => ({ peers: [{ peer: seeder.peer, priority }] })
   const wanted = [{ file: 0, priority: 'normal' as const }]
-  await link.request({ command: 'prioritize', torrent, files: wanted, ...peer('ban') })
-  const { progress } = await until(link, ({ state }) => state === 'paused')
+  await client.request({ command: 'prioritize', torrent, files: wanted, ...peer('ban') })
+  const { progress } = await until(client, ({ state }) => state === 'paused')
   assert.ok(progress > 0.4 && progress < 0.6, `progress is ${progress}`)
-  const { pieces } = await link.request({ command: 'show', torrent, parts: ['pieces'] })
+  const { pieces } = await client.request({ command: 'show', torrent, parts: ['pieces'] })
   assert.match(pieces!.have, /[^A=]/)
   // The agent reconnects to a peer as soon as its ban is lifted.
-  await link.request({ command: 'resume', torrents: [torrent] })
-  await until(link, ({ state }) => state === 'downloading')
-  await link.request({ command: 'prioritize', torrent, ...peer('normal') })
-  const completed = await until(link, seeding)
+  await client.request({ command: 'resume', torrents: [torrent] })
+  await until(client, ({ state }) => state === 'downloading')
+  await client.request({ command: 'prioritize', torrent, ...peer('normal') })
+  const completed = await until(client, seeding)
   assert.equal(completed.sizeBytes, 2 * data.length)
-  await link.request({ command: 'verify', torrents: [torrent] })
-  const { torrents } = await link.request({ command: 'list' })
+  await client.request({ command: 'verify', torrents: [torrent] })
+  const { torrents } = await client.request({ command: 'list' })
   assert.equal(
     torrents[0]!.downloadedBytes,
     completed.downloadedBytes,
     'the transfer counters never decrease',
   )
   // A .torrent file already contains the metadata, so the torrent pauses immediately.
-  const { torrent: bytes } = await link.request({ command: 'export', torrent })
-  await link.request({ command: 'remove', torrents: [torrent], data: true })
-  await link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes }, start: 'metadata' })
-  assert.equal((await until(link, ({ state }) => state !== 'checking')).state, 'paused')
+  const { torrent: bytes } = await client.request({ command: 'export', torrent })
+  await client.request({ command: 'remove', torrents: [torrent], data: true })
+  await client.request({ command: 'add', source: { kind: 'torrent', torrent: bytes }, start: 'metadata' })
+  assert.equal((await until(client, ({ state }) => state !== 'checking')).state, 'paused')
 })
 
 test('stores two torrents with the same name and different content in separate directories', async (t) => {
@@ -153,11 +162,11 @@ test('stores two torrents with the same name and different content in separate d
     const path = join(dirA, 'files', String(i), 'album')
     await mkdir(path, { recursive: true })
     await writeFile(join(path, 'song'), bytes)
-    const { infoHash: torrent } = await seeder.link.request({ command: 'publish', path })
-    const exported = await seeder.link.request({ command: 'export', torrent })
-    await leecher.link.request({ command: 'add', source: { kind: 'torrent', torrent: exported.torrent } })
-    await leecher.link.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
-    await until(leecher.link, (row) => row.infoHash === torrent && seeding(row))
+    const { infoHash: torrent } = await seeder.client.request({ command: 'publish', path })
+    const exported = await seeder.client.request({ command: 'export', torrent })
+    await leecher.client.request({ command: 'add', source: { kind: 'torrent', torrent: exported.torrent } })
+    await leecher.client.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
+    await until(leecher.client, (row) => row.infoHash === torrent && seeding(row))
   }
   assert.ok((await readFile(join(dirB, 'files/album/song'))).equals(data[0]!))
   assert.ok((await readFile(join(dirB, 'files/album (2)/song'))).equals(data[1]!))

@@ -8,32 +8,32 @@ import { test } from 'node:test'
 import { agent, folder, seeding, until } from './running-agent.case.ts'
 
 test('responds to all concurrent limit changes and applies the last one', async (t) => {
-  const { link } = await agent(await folder(t))
+  const { client } = await agent(await folder(t))
   const downs = [10_000, 20_000, 30_000, 40_000]
-  await Promise.all(downs.map((down) => link.request({ command: 'settings', down })))
-  assert.equal((await link.request({ command: 'settings' })).down, 40_000)
+  await Promise.all(downs.map((down) => client.request({ command: 'settings', down })))
+  assert.equal((await client.request({ command: 'settings' })).down, 40_000)
 })
 
 test('keeps a torrent across a restart if it was added again during its removal', async (t) => {
   const baseDir = await folder(t)
-  const { link, stop } = await agent(baseDir)
+  const { client, stop } = await agent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
-  const { infoHash: torrent } = await link.request({ command: 'publish', path, version: 'v1' })
-  const { torrent: bytes } = await link.request({ command: 'export', torrent })
+  const { infoHash: torrent } = await client.request({ command: 'publish', path, version: 'v1' })
+  const { torrent: bytes } = await client.request({ command: 'export', torrent })
   const [, added] = await Promise.all([
-    link.request({ command: 'remove', torrents: [torrent], data: false }),
-    link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes } }),
+    client.request({ command: 'remove', torrents: [torrent], data: false }),
+    client.request({ command: 'add', source: { kind: 'torrent', torrent: bytes } }),
   ])
   assert.equal(added.known, false)
-  await until(link, seeding)
+  await until(client, seeding)
   await stop()
-  assert.equal((await until((await agent(baseDir)).link, seeding)).infoHash, torrent)
+  assert.equal((await until((await agent(baseDir)).client, seeding)).infoHash, torrent)
 })
 
 test('creates download directories according to the umask and the data directory with mode 0700', async (t) => {
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir, { watchDir: join(baseDir, 'watched') })
+  const { client } = await agent(baseDir, { watchDir: join(baseDir, 'watched') })
   const mode = async (name: string): Promise<string> =>
     ((await stat(join(baseDir, name))).mode & 0o777).toString(8)
   await mkdir(join(baseDir, 'plain'))
@@ -42,32 +42,32 @@ test('creates download directories according to the umask and the data directory
   assert.deepEqual([await mode('data'), await mode('data/torrents')], ['700', '700'])
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
-  const { infoHash: torrent } = await link.request({ command: 'publish', path, version: 'v1' })
-  await link.request({ command: 'move', torrent, folder: join(baseDir, 'files/films') })
+  const { infoHash: torrent } = await client.request({ command: 'publish', path, version: 'v1' })
+  await client.request({ command: 'move', torrent, folder: join(baseDir, 'files/films') })
   assert.equal(await mode('files/films'), plain)
 })
 
 test('reports errors and keeps running while the data directory is unavailable', async (t) => {
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir)
+  const { client } = await agent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
-  const { infoHash: torrent } = await link.request({ command: 'publish', path, version: 'v1' })
-  await assert.rejects(link.request({ command: 'move', torrent, folder: path }), /EEXIST/)
+  const { infoHash: torrent } = await client.request({ command: 'publish', path, version: 'v1' })
+  await assert.rejects(client.request({ command: 'move', torrent, folder: path }), /EEXIST/)
   const torrents = join(baseDir, 'data/torrents')
   await rm(torrents, { recursive: true })
   await writeFile(torrents, 'no folder')
   await assert.rejects(
-    link.request({ command: 'pause', torrents: [torrent] }),
+    client.request({ command: 'pause', torrents: [torrent] }),
     /cannot save the state: ENOTDIR/,
   )
-  await until(link, ({ state }) => state === 'paused')
+  await until(client, ({ state }) => state === 'paused')
   await rm(torrents)
   await mkdir(torrents)
-  await link.request({ command: 'resume', torrents: [torrent] })
-  await until(link, seeding)
-  await link.request({ command: 'pause', torrents: [torrent] })
-  await until(link, ({ state }) => state === 'paused')
+  await client.request({ command: 'resume', torrents: [torrent] })
+  await until(client, seeding)
+  await client.request({ command: 'pause', torrents: [torrent] })
+  await until(client, ({ state }) => state === 'paused')
 })
 
 test('locks the data directory against a second agent, even under a different path', async (t) => {

@@ -26,10 +26,10 @@ test('downloads a trackerless magnet link, also after a restart with an unreacha
     const data = randomBytes(100_000)
     await writeFile(join(dirA, 'files', name), data)
     const path = join(dirA, 'files', name)
-    const { magnet } = await seeder.link.request({ command: 'publish', path })
+    const { magnet } = await seeder.client.request({ command: 'publish', path })
     assert.doesNotMatch(magnet, /[&]tr=|x\.pe/)
-    await leecher.link.request({ command: 'add', source: { kind: 'magnet', magnet } })
-    await until(leecher.link, (row) => row.name === name && seeding(row))
+    await leecher.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
+    await until(leecher.client, (row) => row.name === name && seeding(row))
     assert.ok((await readFile(join(dirB, 'files', name))).equals(data))
     await leecher.stop()
     leecher = await agent(dirB, { dht: 'fallback', dhtBootstrap: [`${HOST}:1`], dhtReadOnly: true })
@@ -41,7 +41,7 @@ test('queries the DHT for a public torrent but not for a private one', async (t)
   t.after(() => bootstrapNode.close())
   await once(bootstrapNode, 'listening')
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir, {
+  const { client } = await agent(baseDir, {
     dht: 'on',
     dhtBootstrap: [`${HOST}:${bootstrapNode.address().port}`],
   })
@@ -49,7 +49,7 @@ test('queries the DHT for a public torrent but not for a private one', async (t)
     const path = join(baseDir, 'files', name)
     await writeFile(path, name)
     const command = { command: 'publish', path, private: isPrivate, version: 'v1' } as const
-    return (await link.request(command)).infoHash
+    return (await client.request(command)).infoHash
   }
   await publish('private', true)
   const open = await publish('open', false)

@@ -97,9 +97,9 @@ describe('symlinks', CONCURRENT, () => {
       const [f, peer, torrent] = [await Fixture.start(t), await Fixture.start(t), album()]
       await linked(f, torrent)
       await peer.add(torrent)
-      const { listenPort } = (await f.link.request({ command: 'list' })).agent
+      const { listenPort } = (await f.client.request({ command: 'list' })).agent
       const peers = [`127.0.0.1:${listenPort}`]
-      await peer.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
+      await peer.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
       await peer.assertComplete(torrent)
       f.assertFiles({})
     })

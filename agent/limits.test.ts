@@ -26,14 +26,14 @@ const exported = async (link: AgentClient, torrent: string): Promise<Buffer> =>
 const nested = (depth: number): Encodable => (depth === 0 ? 0 : [nested(depth - 1)])
 
 test('a .torrent file of 32 MiB is added and exported; one more byte is rejected', async (t) => {
-  const { link } = await agent(await folder(t))
+  const { client } = await agent(await folder(t))
   const withComment = (length: number) => encode({ info: INFO, comment: new Uint8Array(length) })
   // The length prefix of the comment grows from one digit to eight.
   const length = METAINFO_LIMITS.bytes - withComment(0).length - 7
   const bytes = withComment(length)
   assert.equal(bytes.length, 32 * 1024 * 1024)
-  assert.ok((await exported(link, (await add(link, bytes)).infoHash)).equals(bytes))
-  await assert.rejects(add(link, withComment(length + 1)), /has 33554433 bytes; the limit is 33554432/)
+  assert.ok((await exported(client, (await add(client, bytes)).infoHash)).equals(bytes))
+  await assert.rejects(add(client, withComment(length + 1)), /has 33554433 bytes; the limit is 33554432/)
 })
 
 test('metadata at the limits survives a restart, although its .torrent file exceeds them', async (t) => {
@@ -41,7 +41,7 @@ test('metadata at the limits survives a restart, although its .torrent file exce
   const info = encode({ ...INFO, extra: nested(METAINFO_LIMITS.depth - 1) })
   const infoHash = hash('sha1', info).toHex()
   const first = await agent(baseDir)
-  await first.link.request({
+  await first.client.request({
     command: 'add',
     source: { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${infoHash}` },
   })
@@ -49,13 +49,13 @@ test('metadata at the limits survives a restart, although its .torrent file exce
   // As the agent stores metadata from peers.
   const stored = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e')])
   await writeFile(join(baseDir, `data/torrents/${infoHash}.torrent`), stored)
-  assert.ok((await exported((await agent(baseDir)).link, infoHash)).equals(stored))
+  assert.ok((await exported((await agent(baseDir)).client, infoHash)).equals(stored))
 })
 
 test('lists and texts in commands are accepted at their limits, and rejected by name one past them', async (t) => {
-  const { link } = await agent(await folder(t))
-  const { infoHash: torrent } = await add(link, encode({ info: INFO }))
-  await until(link, ({ state }) => state === 'downloading')
+  const { client } = await agent(await folder(t))
+  const { infoHash: torrent } = await add(client, encode({ info: INFO }))
+  await until(client, ({ state }) => state === 'downloading')
   const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${'a'.repeat(40)}&dn=` } as const
   const otherSource = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${'b'.repeat(40)}` } as const
   const paused = { command: 'add', source, start: 'paused' } as const
@@ -78,46 +78,46 @@ test('lists and texts in commands are accepted at their limits, and rejected by 
     ['up', Number.MAX_SAFE_INTEGER, (up) => ({ command: 'limit', up })],
   ]
   for (const [field, max, command] of limits) {
-    await link.request(command(max))
-    await assert.rejects(link.request(command(max + 1)), ({ message }: Error) =>
+    await client.request(command(max))
+    await assert.rejects(client.request(command(max + 1)), ({ message }: Error) =>
       message.startsWith(`${field}: `),
     )
   }
 })
 
 test('a very long name is shortened in the list and in the magnet link', async (t) => {
-  const { link } = await agent(await folder(t))
-  const { infoHash: torrent } = await add(link, encode({ info: { ...INFO, name: 'é'.repeat(100_000) } }))
-  assert.equal((await link.request({ command: 'list' })).torrents[0]!.name, 'é'.repeat(1024))
-  assert.ok(readMagnet((await link.request({ command: 'export', torrent })).magnet).ok)
+  const { client } = await agent(await folder(t))
+  const { infoHash: torrent } = await add(client, encode({ info: { ...INFO, name: 'é'.repeat(100_000) } }))
+  assert.equal((await client.request({ command: 'list' })).torrents[0]!.name, 'é'.repeat(1024))
+  assert.ok(readMagnet((await client.request({ command: 'export', torrent })).magnet).ok)
 })
 
 test('an invalid tracker URL after a valid one is shown as failing', async (t) => {
-  const { link } = await agent(await folder(t))
+  const { client } = await agent(await folder(t))
   const tiers = [['udp://127.0.0.1:9'], ['tracker.example:80/announce']]
-  const { infoHash: torrent } = await add(link, encode({ info: INFO, 'announce-list': tiers }))
-  const { state } = await until(link, ({ state }) => state !== 'checking')
-  const { trackers } = await link.request({ command: 'show', torrent, parts: ['trackers'] })
+  const { infoHash: torrent } = await add(client, encode({ info: INFO, 'announce-list': tiers }))
+  const { state } = await until(client, ({ state }) => state !== 'checking')
+  const { trackers } = await client.request({ command: 'show', torrent, parts: ['trackers'] })
   assert.equal(state, 'downloading')
   assert.match(trackers![1]!.problem!, /does not start with udp/)
 })
 
 test('publish rejects names that the parser tolerates in the torrents of others', async (t) => {
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir)
+  const { client } = await agent(baseDir)
   const path = join(baseDir, 'files/a')
   await writeFile(path, DATA)
   for (const name of ['.', '..', 'a\0b', 'a/b'])
     await assert.rejects(
-      link.request({ command: 'publish', path, name, version: 'hybrid' }),
+      client.request({ command: 'publish', path, name, version: 'hybrid' }),
       /choose another one/,
     )
 })
 
 test('a URL with port 0 is rejected with the reason', async (t) => {
-  const { link } = await agent(await folder(t))
+  const { client } = await agent(await folder(t))
   const source = { kind: 'url', url: 'http://127.0.0.1:0/a.torrent' } as const
-  await assert.rejects(link.request({ command: 'add', source }), /no valid host and port/)
+  await assert.rejects(client.request({ command: 'add', source }), /no valid host and port/)
 })
 
 test('an irregular torrent is downloaded inside its folder, and keeps its info-hash over a restart', async (t) => {
@@ -130,30 +130,30 @@ test('an irregular torrent is downloaded inside its folder, and keeps its info-h
   await mkdir(dirname(join(dirA, path)), { recursive: true })
   await writeFile(join(dirA, path), DATA)
   const seeder = await agent(dirA)
-  const { infoHash: torrent } = await add(seeder.link, bytes)
+  const { infoHash: torrent } = await add(seeder.client, bytes)
   assert.equal(torrent, hash('sha1', info).toHex())
-  await until(seeder.link, seeding)
+  await until(seeder.client, seeding)
 
   const first = await agent(dirB)
-  await add(first.link, bytes)
-  await until(first.link, ({ state }) => state === 'downloading')
-  await first.link.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
-  await until(first.link, seeding)
+  await add(first.client, bytes)
+  await until(first.client, ({ state }) => state === 'downloading')
+  await first.client.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
+  await until(first.client, seeding)
   assert.deepEqual(await readFile(join(dirB, path)), DATA)
   await first.stop()
-  const { link } = await agent(dirB)
-  await until(link, seeding)
-  assert.equal(readTorrent(await exported(link, torrent)).infoHashV1!.toHex(), torrent)
+  const { client } = await agent(dirB)
+  await until(client, seeding)
+  assert.equal(readTorrent(await exported(client, torrent)).infoHashV1!.toHex(), torrent)
 })
 
 test('a .torrent file that holds only a magnet link is added as that link', async (t) => {
-  const { link } = await agent(await folder(t))
+  const { client } = await agent(await folder(t))
   const [a, b] = [new Uint8Array(20).fill(1), new Uint8Array(20).fill(2)]
   const withPeer = encode({ 'magnet-uri': `magnet:?xt=urn:btih:${a.toHex()}&dn=a&x.pe=10.0.0.1:1` })
-  assert.deepEqual(await add(link, withPeer), { infoHash: a.toHex(), name: 'a', known: false })
+  assert.deepEqual(await add(client, withPeer), { infoHash: a.toHex(), name: 'a', known: false })
   assert.doesNotMatch(readTorrent(withPeer).link!, /x\.pe/)
   const stub = encode({ 'magnet-info': { info_hash: b, 'display-name': 'b' } })
-  assert.deepEqual(await add(link, stub), { infoHash: b.toHex(), name: 'b', known: false })
+  assert.deepEqual(await add(client, stub), { infoHash: b.toHex(), name: 'b', known: false })
 })
 
 test('a rejected background promise is logged, and does not end the process', async (t) => {

@@ -24,10 +24,10 @@ test('finds peers for a trackerless torrent on the local network', async (t) => 
   const data = randomBytes(100_000)
   const path = join(dirA, 'files', 'one')
   await writeFile(path, data)
-  const { infoHash } = await seeder.link.request({ command: 'publish', path })
-  const { torrent } = await seeder.link.request({ command: 'export', torrent: infoHash })
-  await leecher.link.request({ command: 'add', source: { kind: 'torrent', torrent } })
-  await until(leecher.link, seeding)
+  const { infoHash } = await seeder.client.request({ command: 'publish', path })
+  const { torrent } = await seeder.client.request({ command: 'export', torrent: infoHash })
+  await leecher.client.request({ command: 'add', source: { kind: 'torrent', torrent } })
+  await until(leecher.client, seeding)
   assert.ok((await readFile(join(dirB, 'files', 'one'))).equals(data))
 })
 
@@ -38,11 +38,11 @@ test('uses LSD and PEX for a public torrent but not for a private one', async (t
   for (const { family, address } of currentLinks())
     if (family === 4) group.addMembership(LSD_GROUP_4, address)
   const baseDir = await folder(t)
-  const { link, listenPort } = await agent(baseDir, EVERYWHERE)
+  const { client, listenPort } = await agent(baseDir, EVERYWHERE)
   const publish = async (name: string, isPrivate: boolean): Promise<string> => {
     const path = join(baseDir, 'files', name)
     await writeFile(path, randomBytes(100))
-    return (await link.request({ command: 'publish', path, private: isPrivate, version: 'v1' })).infoHash
+    return (await client.request({ command: 'publish', path, private: isPrivate, version: 'v1' })).infoHash
   }
   // The private torrent is added first, so an announce for it would arrive first.
   const [secret, open] = [await publish('private', true), await publish('open', false)]

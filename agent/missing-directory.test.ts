@@ -15,22 +15,22 @@ test('a torrent waits for its missing directory while a torrent in another direc
   for (const name of ['gone', 'there']) {
     await mkdir(join(baseDir, 'files', name))
     await writeFile(join(baseDir, 'files', name, 'data'), randomBytes(100_000))
-    const { infoHash } = await first.link.request({
+    const { infoHash } = await first.client.request({
       command: 'publish',
       path: join(baseDir, 'files', name, 'data'),
     })
-    await until(first.link, (row) => row.infoHash === infoHash && seeding(row))
+    await until(first.client, (row) => row.infoHash === infoHash && seeding(row))
   }
   await first.stop()
   const [missingDir, movedDir] = [join(baseDir, 'files/gone'), join(baseDir, 'away')]
   await rename(missingDir, movedDir)
 
-  const { link } = await agent(baseDir)
-  const waiting = await until(link, ({ problem }) => problem !== null)
+  const { client } = await agent(baseDir)
+  const waiting = await until(client, ({ problem }) => problem !== null)
   assert.deepEqual([waiting.folder, waiting.state], [missingDir, 'failed'])
   assert.match(waiting.problem!, /is its disk connected\?/)
-  assert.equal((await until(link, seeding)).folder, join(baseDir, 'files/there'))
+  assert.equal((await until(client, seeding)).folder, join(baseDir, 'files/there'))
   assert.equal(existsSync(missingDir), false)
   await rename(movedDir, missingDir)
-  assert.equal((await until(link, (row) => row.folder === missingDir && seeding(row))).problem, null)
+  assert.equal((await until(client, (row) => row.folder === missingDir && seeding(row))).problem, null)
 })

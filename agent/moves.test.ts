@@ -33,12 +33,12 @@ async function published(t: TestContext) {
   const files = join(baseDir, 'files')
   mkdirSync(join(files, 'film'))
   for (let i = 0; i < FILES; i++) writeFileSync(join(files, 'film', String(i)), `film ${i}`)
-  const { infoHash } = await opened.link.request({
+  const { infoHash } = await opened.client.request({
     command: 'publish',
     path: join(files, 'film'),
     version: 'v1',
   })
-  await until(opened.link, seeding)
+  await until(opened.client, seeding)
   return { ...opened, open, torrent: infoHash, files, other }
 }
 
@@ -55,38 +55,38 @@ test(
   'a move interrupted by a pause fails, and resumes when repeated or at the next start',
   options,
   async (t) => {
-    const { link, stop, open, torrent, files, other } = await published(t)
+    const { client, stop, open, torrent, files, other } = await published(t)
     const pauseMidway = async (): Promise<void> => {
       const copying = copyStarted(other)
-      const moved = link.request({ command: 'move', torrent, folder: other }).then(
+      const moved = client.request({ command: 'move', torrent, folder: other }).then(
         () => assert.equal(count(other), FILES),
         (error: Error) => assert.match(error.message, /interrupted; run it again to finish/),
       )
       await copying
-      await link.request({ command: 'pause', torrents: [torrent] })
+      await client.request({ command: 'pause', torrents: [torrent] })
       await moved
     }
     await pauseMidway()
-    await link.request({ command: 'move', torrent, folder: other })
+    await client.request({ command: 'move', torrent, folder: other })
     assert.equal(count(other), FILES)
-    await link.request({ command: 'move', torrent, folder: files })
+    await client.request({ command: 'move', torrent, folder: files })
     assert.equal(count(files), FILES)
 
     await pauseMidway()
     await stop()
-    await until((await open()).link, ({ state }) => state === 'paused')
+    await until((await open()).client, ({ state }) => state === 'paused')
     assert.equal(count(other), FILES)
   },
 )
 
 test('a second move during the first leaves all files in the second directory', options, async (t) => {
-  const { link, torrent, other } = await published(t)
+  const { client, torrent, other } = await published(t)
   const [first, second] = [join(other, 'first'), join(other, 'second')]
   mkdirSync(first)
   const copying = copyStarted(first)
-  const moved = link.request({ command: 'move', torrent, folder: first })
+  const moved = client.request({ command: 'move', torrent, folder: first })
   await copying
-  await link.request({ command: 'move', torrent, folder: second })
+  await client.request({ command: 'move', torrent, folder: second })
   await moved
   assert.equal(count(second), FILES)
 })

@@ -60,7 +60,7 @@ export class Fixture {
   readonly shared = fs.mkdtempSync(join(TWO_FILE_SYSTEMS.skip ? this.baseDir : SHM, 'skep-ownership-'))
   readonly downloads = join(this.baseDir, 'files')
   seeder!: Seeder
-  link!: AgentClient
+  client!: AgentClient
   stop = async (): Promise<void> => {}
 
   /** Creates the directories and the seeder. The agent is not started. */
@@ -86,8 +86,8 @@ export class Fixture {
 
   async restart(config: Partial<AgentConfig> = {}): Promise<void> {
     await this.stop()
-    const { link, stop } = await agent(this.baseDir, { shareDirs: [this.shared], ...config })
-    this.link = link
+    const { client, stop } = await agent(this.baseDir, { shareDirs: [this.shared], ...config })
+    this.client = client
     this.stop = stop
   }
 
@@ -132,7 +132,7 @@ export class Fixture {
   /** Asserts that the torrent's data is where the agent reports it. Returns the paths below its folder. */
   async assertComplete(torrent: TestTorrent): Promise<string[]> {
     const { folder } = await this.until(torrent, 'seeding')
-    const { files } = await this.link.request({
+    const { files } = await this.client.request({
       command: 'show',
       torrent: torrent.infoHash,
       parts: ['files'],
@@ -148,11 +148,11 @@ export class Fixture {
     wanted: TorrentRow['state'] | ((row: TorrentRow) => boolean),
   ): Promise<TorrentRow> {
     const reached = typeof wanted === 'string' ? (row: TorrentRow) => row.state === wanted : wanted
-    let row = (await this.link.request({ command: 'list' })).torrents.find(
+    let row = (await this.client.request({ command: 'list' })).torrents.find(
       (torrent) => torrent.infoHash === infoHash,
     )
     if (row === undefined || !reached(row))
-      await watch(this.link, AbortSignal.timeout(WAIT_MS), ({ torrents }) => {
+      await watch(this.client, AbortSignal.timeout(WAIT_MS), ({ torrents }) => {
         row = torrents.find((torrent) => torrent.infoHash === infoHash)
         return row !== undefined && reached(row)
       })
@@ -167,7 +167,7 @@ export class Fixture {
 
   async add(torrent: TestTorrent, options: Options<'add'> = {}): Promise<TorrentRow> {
     const source = { kind: 'torrent', torrent: torrent.bytes.toString('base64') } as const
-    await this.link.request({ command: 'add', source, ...options })
+    await this.client.request({ command: 'add', source, ...options })
     return this.checked(torrent)
   }
 
@@ -176,7 +176,11 @@ export class Fixture {
     const size = torrent.data.length
     const missingBytes = (Math.ceil(size / PIECE_BYTES) - pieces) * PIECE_BYTES
     this.seeder.offer(torrent, pieces)
-    await this.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers: [this.seeder.address] })
+    await this.client.request({
+      command: 'add-peers',
+      torrent: torrent.infoHash,
+      peers: [this.seeder.address],
+    })
     await this.until(
       torrent,
       missingBytes <= 0 ? 'seeding' : (row) => (1 - row.progress) * size < missingBytes + 1,
@@ -190,26 +194,26 @@ export class Fixture {
 
   async publish(path: string): Promise<Ref> {
     const options = { version: 'v1', pieceLengthBytes: PIECE_BYTES } as const
-    const published = await this.link.request({ command: 'publish', path: this.path(path), ...options })
+    const published = await this.client.request({ command: 'publish', path: this.path(path), ...options })
     return this.until(published, 'seeding')
   }
 
   async run(command: 'pause' | 'resume' | 'verify', torrent: Ref): Promise<TorrentRow> {
-    await this.link.request({ command, torrents: [torrent.infoHash] })
+    await this.client.request({ command, torrents: [torrent.infoHash] })
     return this.checked(torrent)
   }
 
   async move({ infoHash }: Ref, folder: string): Promise<void> {
-    await this.link.request({ command: 'move', torrent: infoHash, folder: this.path(folder) })
+    await this.client.request({ command: 'move', torrent: infoHash, folder: this.path(folder) })
   }
 
   async rename({ infoHash }: Ref, file: number, name: string): Promise<void> {
-    await this.link.request({ command: 'rename', torrent: infoHash, file, name })
+    await this.client.request({ command: 'rename', torrent: infoHash, file, name })
   }
 
   /** Runs `remove --data`. */
   removeData({ infoHash }: Ref, options: Options<'remove'> = {}): Promise<Removed> {
-    return this.link.request({ command: 'remove', torrents: [infoHash], data: true, ...options })
+    return this.client.request({ command: 'remove', torrents: [infoHash], data: true, ...options })
   }
 
   /** Changes fields of a torrent's stored record, as a crash could have left them. */

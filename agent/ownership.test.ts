@@ -138,7 +138,7 @@ describe('add', CONCURRENT, () => {
   test('a file with the name of a skipped file stays when that file is selected later', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     const select = (priority: 'skip' | 'normal') =>
-      f.link.request({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file: 1, priority }] })
+      f.client.request({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file: 1, priority }] })
     await f.add(torrent, { start: 'paused' })
     await select('skip')
     await f.run('resume', torrent)
@@ -155,9 +155,9 @@ describe('add', CONCURRENT, () => {
   test('a magnet link does not overwrite a file with the name in its metadata', async (t) => {
     const [f, other] = [await Fixture.start(t, { 'film.mkv': USER }), await Fixture.start(t, filesOf(film()))]
     const torrent = await other.publish('film.mkv')
-    const { listenPort } = (await other.link.request({ command: 'list' })).agent
+    const { listenPort } = (await other.client.request({ command: 'list' })).agent
     const magnet = `magnet:?xt=urn:btih:${torrent.infoHash}&x.pe=127.0.0.1:${listenPort}`
-    await f.link.request({ command: 'add', source: { kind: 'magnet', magnet } })
+    await f.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
     await f.until(torrent, 'seeding')
     f.assertFiles({ 'film.mkv': USER, 'film (2).mkv': fs.readFileSync(other.path('film.mkv')) })
   })
@@ -210,7 +210,7 @@ describe("another client's partial download", CONCURRENT, () => {
     await f.download(torrent)
     f.assertFiles({ 'film.mkv': edited(torrent.data), 'film (2).mkv': torrent.data })
     assert.equal(f.seeder.sentBytes(torrent), PIECE_BYTES)
-    const { log } = await f.link.request({ command: 'show', torrent: torrent.infoHash, parts: ['log'] })
+    const { log } = await f.client.request({ command: 'show', torrent: torrent.infoHash, parts: ['log'] })
     assert.ok(log!.some(({ kind: title, detail }) => title === 'conflict' && detail.includes('film')))
   })
 
@@ -299,7 +299,7 @@ describe('remove with data', CONCURRENT, () => {
   test('keeps a download that was removed without data and added again', async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     await f.download(torrent)
-    await f.link.request({ command: 'remove', torrents: [torrent.infoHash] })
+    await f.client.request({ command: 'remove', torrents: [torrent.infoHash] })
     await f.add(torrent)
     await f.removeData(torrent)
     f.assertFiles(filesOf(torrent))
@@ -414,7 +414,7 @@ describe('a download that the user changes', CONCURRENT, () => {
       await f.download(torrent)
       await f.run('pause', torrent)
       f.write({ 'film.mkv': edited(torrent.data) })
-      await f.link.request({
+      await f.client.request({
         command: 'verify',
         torrents: [torrent.infoHash],
         ...(overwrite && { overwrite }),
@@ -460,13 +460,13 @@ describe('a published file', CONCURRENT, () => {
       await f.checked(torrent)
       f.seeder.offer(torrent)
       const peers = [f.seeder.address]
-      await f.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers }).catch(ignore)
+      await f.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers }).catch(ignore)
       const { state, problem } = await f.until(torrent, (row) => ['failed', 'seeding'].includes(row.state))
       f.assertFiles({ 'film.mkv': data })
       assert.equal(state, 'failed')
       assert.match(problem!, /film\.mkv/)
       await assert.rejects(
-        f.link.request({ command: 'verify', torrents: [torrent.infoHash], overwrite: true }),
+        f.client.request({ command: 'verify', torrents: [torrent.infoHash], overwrite: true }),
       )
       assert.equal((await f.run('verify', torrent)).state, 'failed')
       f.assertFiles({ 'film.mkv': data })

@@ -42,17 +42,17 @@ export async function agent(baseDir: string, more: Partial<AgentConfig> = {}) {
   })
   running.push(opened.stop)
   const token = (await readFile(join(dataDir, 'control-token'), 'utf8')).trim()
-  const link = await AgentClient.open(opened.control, token)
-  return { ...opened, link, peer: `127.0.0.1:${opened.listenPort}` }
+  const client = await AgentClient.open(opened.control, token)
+  return { ...opened, client, peer: `127.0.0.1:${opened.listenPort}` }
 }
 
 /** Resolves with the first torrent that satisfies the predicate. */
 export async function until(
-  link: AgentClient,
+  client: AgentClient,
   predicate: (torrent: TorrentRow) => boolean,
 ): Promise<TorrentRow> {
   let found: TorrentRow | undefined
-  await watch(link, new AbortController().signal, ({ torrents }: Listed) => {
+  await watch(client, new AbortController().signal, ({ torrents }: Listed) => {
     found = torrents.find(predicate)
     return found !== undefined
   })

@@ -35,28 +35,28 @@ test('keeps labels across a restart, and slows and marks a torrent that has reac
   const [dirA, dirB] = [await folder(t), await folder(t)]
   const seeder = await agent(dirA)
   await writeFile(join(dirA, 'files/song'), Buffer.alloc(100_000, 7))
-  const { infoHash: torrent } = await seeder.link.request({
+  const { infoHash: torrent } = await seeder.client.request({
     command: 'publish',
     path: join(dirA, 'files/song'),
   })
-  const { torrent: bytes } = await seeder.link.request({ command: 'export', torrent })
+  const { torrent: bytes } = await seeder.client.request({ command: 'export', torrent })
   const source = { kind: 'torrent', torrent: bytes } as const
   const leecher = await agent(dirB)
-  await leecher.link.request({ command: 'add', source, labels: ['music', 'new'] })
-  await until(leecher.link, ({ state }) => state === 'downloading')
-  await leecher.link.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
-  await until(leecher.link, seeding)
+  await leecher.client.request({ command: 'add', source, labels: ['music', 'new'] })
+  await until(leecher.client, ({ state }) => state === 'downloading')
+  await leecher.client.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
+  await until(leecher.client, seeding)
   const torrents = [torrent]
-  await leecher.link.request({ command: 'label', torrents, add: ['1987'], remove: ['new'] })
-  await assert.rejects(leecher.link.request({ command: 'label', torrents, add: ['a,b'] }), /no comma/)
+  await leecher.client.request({ command: 'label', torrents, add: ['1987'], remove: ['new'] })
+  await assert.rejects(leecher.client.request({ command: 'label', torrents, add: ['a,b'] }), /no comma/)
 
-  await seeder.link.request({ command: 'settings', slowSeeding: { ratio: 0.9, up: 2048 } })
-  assert.equal((await until(seeder.link, ({ slowed }) => slowed)).state, 'seeding')
-  await seeder.link.request({ command: 'settings', slowSeeding: null })
-  await until(seeder.link, ({ slowed }) => !slowed)
+  await seeder.client.request({ command: 'settings', slowSeeding: { ratio: 0.9, up: 2048 } })
+  assert.equal((await until(seeder.client, ({ slowed }) => slowed)).state, 'seeding')
+  await seeder.client.request({ command: 'settings', slowSeeding: null })
+  await until(seeder.client, ({ slowed }) => !slowed)
 
   await leecher.stop()
-  assert.deepEqual((await until((await agent(dirB)).link, seeding)).labels, ['music', '1987'])
+  assert.deepEqual((await until((await agent(dirB)).client, seeding)).labels, ['music', '1987'])
 })
 
 test('never slows the only seed of a swarm', () => {

@@ -32,11 +32,11 @@ test('announces `completed` once after a download, and never for data that alrea
     (typeof agents)[0],
   ]
   const path = join(baseDirs[0], 'files', 'one')
-  const { infoHash } = await publisher.link.request({ command: 'publish', path, version: 'v1' })
-  const { torrent } = await publisher.link.request({ command: 'export', torrent: infoHash })
-  for (const { link } of [downloader, leecher]) {
-    await link.request({ command: 'add', source: { kind: 'torrent', torrent } })
-    await until(link, seeding)
+  const { infoHash } = await publisher.client.request({ command: 'publish', path, version: 'v1' })
+  const { torrent } = await publisher.client.request({ command: 'export', torrent: infoHash })
+  for (const { client } of [downloader, leecher]) {
+    await client.request({ command: 'add', source: { kind: 'torrent', torrent } })
+    await until(client, seeding)
   }
   for (const { stop } of agents) await stop()
   const eventsFrom = (port: number): string[] =>
@@ -50,28 +50,32 @@ test('a missing last piece counts with its own length in `left` and in the progr
   const tracker = await startFakeTracker()
   t.after(() => tracker.close())
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir, { trackers: [tracker.udp] })
+  const { client } = await agent(baseDir, { trackers: [tracker.udp] })
   const [first, last] = [randomBytes(16_384), randomBytes(4096)]
   const pieces = Buffer.concat([hash('sha1', first), hash('sha1', last)])
   const info = { name: 'film', length: 20_480, 'piece length': 16_384, pieces }
   await writeFile(join(baseDir, 'files/film'), first)
   const source = { kind: 'torrent', torrent: encode({ info }).toBase64() } as const
-  const { infoHash } = await link.request({ command: 'add', source })
+  const { infoHash } = await client.request({ command: 'add', source })
   await tracker.waitForAnnounce(({ event }) => event === 'started')
   assert.equal(Number(tracker.announces[0]!.left), last.length)
-  assert.equal((await until(link, ({ state }) => state === 'downloading')).progress, 0.8)
-  await link.request({ command: 'pause', torrents: [infoHash] })
-  assert.equal((await until(link, ({ state }) => state === 'paused')).progress, 0.8)
+  assert.equal((await until(client, ({ state }) => state === 'downloading')).progress, 0.8)
+  await client.request({ command: 'pause', torrents: [infoHash] })
+  assert.equal((await until(client, ({ state }) => state === 'paused')).progress, 0.8)
 })
 
 test('adding a torrent again adds its new trackers', async (t) => {
   const [torrentTracker, userTracker] = [await startFakeTracker(), await startFakeTracker()]
   t.after(() => Promise.all([torrentTracker.close(), userTracker.close()]))
-  const { link, stop } = await agent(await folder(t))
+  const { client, stop } = await agent(await folder(t))
   const add = (more: string[], trackers?: string[]) => {
     const tr = more.map((url) => `&tr=${encodeURIComponent(url)}`).join('')
     const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}${tr}`
-    return link.request({ command: 'add', source: { kind: 'magnet', magnet }, ...(trackers && { trackers }) })
+    return client.request({
+      command: 'add',
+      source: { kind: 'magnet', magnet },
+      ...(trackers && { trackers }),
+    })
   }
   // This is a loopback URL, which is allowed only if the user specifies it.
   assert.equal((await add([userTracker.udp])).known, false)
@@ -101,11 +105,11 @@ test('sends a passkey to its tracker and omits it from all output that is shared
   const publisher = await agent(dirA, { trackers: personal })
   const path = join(dirA, 'files/film')
   await writeFile(path, randomBytes(100_000))
-  const published = await publisher.link.request({ command: 'publish', path, private: true, version: 'v1' })
+  const published = await publisher.client.request({ command: 'publish', path, private: true, version: 'v1' })
   assert.equal(published.omittedTrackersCount, 2)
   const { infoHash } = published
-  const exported = await publisher.link.request({ command: 'export', torrent: infoHash })
-  const details = await publisher.link.request({
+  const exported = await publisher.client.request({ command: 'export', torrent: infoHash })
+  const details = await publisher.client.request({
     command: 'show',
     torrent: infoHash,
     parts: ['trackers', 'files'],
@@ -119,13 +123,13 @@ test('sends a passkey to its tracker and omits it from all output that is shared
   const other = await agent(dirB)
   const tr = encodeURIComponent(personal[0]!)
   const magnet = `magnet:?xt=urn:btih:${infoHash}&x.pe=${publisher.peer}&tr=${tr}`
-  await other.link.request({ command: 'add', source: { kind: 'magnet', magnet } })
-  await until(other.link, seeding)
-  const open = await other.link.request({ command: 'export', torrent: infoHash })
+  await other.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
+  await until(other.client, seeding)
+  const open = await other.client.request({ command: 'export', torrent: infoHash })
   assert.equal(open.omittedTrackersCount, 1)
   assert.doesNotMatch(open.magnet + atob(open.torrent), new RegExp(passkey))
   assert.doesNotMatch(atob(open.torrent), /announce/)
-  const withPasskeys = await other.link.request({ command: 'export', torrent: infoHash, passkeys: true })
+  const withPasskeys = await other.client.request({ command: 'export', torrent: infoHash, passkeys: true })
   assert.match(withPasskeys.magnet, new RegExp(passkey))
   await Promise.all([publisher.stop(), other.stop()])
   assert.ok(tracker.announces.length > 0)
@@ -142,8 +146,8 @@ test('does not announce `completed` after a restart or when existing files are s
   const publisher = await agent(dirA, trackers)
   const path = join(dirA, 'files/film')
   await writeFile(path, randomBytes(100_000))
-  const { infoHash } = await publisher.link.request({ command: 'publish', path, version: 'v1' })
-  const { torrent } = await publisher.link.request({ command: 'export', torrent: infoHash })
+  const { infoHash } = await publisher.client.request({ command: 'publish', path, version: 'v1' })
+  const { torrent } = await publisher.client.request({ command: 'export', torrent: infoHash })
   await tracker.waitForAnnounce(() => true)
   await publisher.stop()
   assert.deepEqual(events(), ['started 0', 'stopped 0'])
@@ -155,19 +159,19 @@ test('does not announce `completed` after a restart or when existing files are s
 
   const downloader = await agent(dirB, trackers)
   await copyFile(path, join(dirB, 'files/film'))
-  await downloader.link.request({ command: 'add', source: { kind: 'torrent', torrent } })
-  await until(downloader.link, seeding)
+  await downloader.client.request({ command: 'add', source: { kind: 'torrent', torrent } })
+  await until(downloader.client, seeding)
   await tracker.waitForAnnounce(() => true)
   // The reselected file is still complete.
   for (const priority of ['skip', 'normal'] as const)
-    await downloader.link.request({
+    await downloader.client.request({
       command: 'prioritize',
       torrent: infoHash,
       files: [{ file: 0, priority }],
     })
-  await until(downloader.link, seeding)
-  await downloader.link.request({ command: 'pause', torrents: [infoHash] })
-  const paused = await until(downloader.link, ({ state }) => state === 'paused')
+  await until(downloader.client, seeding)
+  await downloader.client.request({ command: 'pause', torrents: [infoHash] })
+  const paused = await until(downloader.client, ({ state }) => state === 'paused')
   assert.equal(paused.progress, 1)
   await downloader.stop()
   assert.deepEqual(events(), ['started 0', 'stopped 0'], 'when the files already existed')
@@ -182,10 +186,10 @@ async function swarmOfTwo(t: TestContext) {
   const path = join(dirA, 'files/album')
   await mkdir(path)
   for (const name of ['a', 'b']) await writeFile(join(path, name), randomBytes(32_768))
-  const { infoHash } = await seeder.link.request({ command: 'publish', path, version: 'v1' })
+  const { infoHash } = await seeder.client.request({ command: 'publish', path, version: 'v1' })
   return {
     tracker,
-    home: baseDir,
+    baseDir,
     infoHash,
     magnet: `magnet:?xt=urn:btih:${infoHash}&x.pe=${seeder.peer}`,
     start: () => agent(baseDir, { trackers: [tracker.http] }),
@@ -193,19 +197,19 @@ async function swarmOfTwo(t: TestContext) {
 }
 
 test('`completed` is sent once, when the skipped files have been downloaded too', async (t) => {
-  const { tracker, home: baseDir, infoHash, magnet, start } = await swarmOfTwo(t)
+  const { tracker, baseDir, infoHash, magnet, start } = await swarmOfTwo(t)
   const events = (): string[] => tracker.announces.splice(0).map(({ event }) => event)
   const partial = await start()
-  await partial.link.request({ command: 'add', source: { kind: 'magnet', magnet: `${magnet}&so=0` } })
-  await until(partial.link, seeding)
+  await partial.client.request({ command: 'add', source: { kind: 'magnet', magnet: `${magnet}&so=0` } })
+  await until(partial.client, seeding)
   await partial.stop()
   assert.deepEqual(events(), ['started', 'stopped'])
 
-  const { link, stop } = await start()
+  const { client, stop } = await start()
   await tracker.waitForAnnounce(({ event }) => event === 'started')
-  await link.request({ command: 'prioritize', torrent: infoHash, files: [{ file: 1, priority: 'normal' }] })
+  await client.request({ command: 'prioritize', torrent: infoHash, files: [{ file: 1, priority: 'normal' }] })
   const peers = [magnet.split('x.pe=')[1]!]
-  await link.request({ command: 'add-peers', torrent: infoHash, peers })
+  await client.request({ command: 'add-peers', torrent: infoHash, peers })
   assert.equal((await tracker.waitForAnnounce(({ event }) => event === 'completed')).left, 0)
   await stop()
   assert.deepEqual(events(), ['started', 'completed', 'stopped'])
@@ -214,8 +218,8 @@ test('`completed` is sent once, when the skipped files have been downloaded too'
   await writeFile(join(baseDir, 'files/album/b'), Buffer.alloc(32_768))
   const repairing = await start()
   await tracker.waitForAnnounce(({ event }) => event === 'started')
-  await repairing.link.request({ command: 'add-peers', torrent: infoHash, peers })
-  await until(repairing.link, seeding)
+  await repairing.client.request({ command: 'add-peers', torrent: infoHash, peers })
+  await until(repairing.client, seeding)
   await repairing.stop()
   assert.deepEqual(events(), ['started', 'stopped'])
 })
@@ -225,8 +229,8 @@ test('a `completed` that no tracker acknowledged is sent after a restart, once',
   tracker.onHttp = (url, response) =>
     url.includes('event=completed') && Boolean(response.writeHead(503).end())
   const first = await start()
-  await first.link.request({ command: 'add', source: { kind: 'magnet', magnet } })
-  await until(first.link, seeding)
+  await first.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
+  await until(first.client, seeding)
   await first.stop()
   tracker.onHttp = () => false
   for (const expected of ['completed', 'started']) {
@@ -250,9 +254,9 @@ test("retries reporting the agent's name after the cluster rejects it", async (t
   const requests = on(server, 'request')
   const baseDir = await folder(t)
   const trackers = [`http://127.0.0.1:${(server.address() as AddressInfo).port}/announce`]
-  const { link, stop } = await agent(baseDir, { trackers, name: 'attic' })
+  const { client, stop } = await agent(baseDir, { trackers, name: 'attic' })
   await writeFile(join(baseDir, 'files/film'), 'a')
-  await link.request({ command: 'publish', path: join(baseDir, 'files/film') })
+  await client.request({ command: 'publish', path: join(baseDir, 'files/film') })
   let calls = 0
   for await (const [request, response] of requests) {
     if (request.url.endsWith('/Announce'))

@@ -85,12 +85,12 @@ test('REWRITE=1 replaces wrong outputs and preserves the rest of the file', asyn
 })
 
 test('rejects a malformed case file', () => {
-  for (const [text, why] of [
+  for (const [text, reason] of [
     ['add n=1\n', /no ----/],
     ['add\ninput\n\n----\n1\n', /contains an empty line/],
     ['add\n----\n----\n1\n\n2\n', /does not end/],
   ] as const) {
-    assert.throws(() => parseCases(text, 'x.txt'), why)
+    assert.throws(() => parseCases(text, 'x.txt'), reason)
   }
 })
 

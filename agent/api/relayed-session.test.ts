@@ -66,7 +66,7 @@ class Fixture {
     // The token is sent only after the device has been saved.
     await new Promise((resolve) => setImmediate(resolve))
     page.closeSilently()
-    return { heard: received, end: end as [number, string] | null }
+    return { received, end: end as [number, string] | null }
   }
 
   handshakeWithKey(...texts: readonly string[]) {
@@ -77,8 +77,8 @@ class Fixture {
   handshakeWithCode(code: string) {
     const session = crypto.getRandomValues(new Uint8Array(SESSION_BYTES))
     const channel = new TextEncoder().encode(PAIRING_CHANNEL)
-    const { share: own, finish } = share({ password: code, channel, session, isInitiator: true })
-    const first = Uint8Array.of(TARGET.nameplate, ...session, ...own)
+    const { share: ownShare, finish } = share({ password: code, channel, session, isInitiator: true })
+    const first = Uint8Array.of(TARGET.nameplate, ...session, ...ownShare)
     const request = JSON.stringify({ code: '', name: 'phone' })
     return this.call(first, (response) => ciphersOf(finish(response)!, channel, true), request)
   }
@@ -89,15 +89,15 @@ const wrongCode = (code: string): string =>
 
 test('exchanges a pairing code for a token that works until the device is revoked', async () => {
   const fixture = new Fixture()
-  const { heard: received } = await fixture.handshakeWithCode(fixture.offer())
+  const { received } = await fixture.handshakeWithCode(fixture.offer())
   const { token, name, agent } = JSON.parse(received[0]!) as Record<string, string>
   assert.deepEqual([name, agent], ['phone', 'home'])
   const second = await fixture.handshakeWithKey(token!, 'hello')
-  assert.deepEqual(second.heard, ['welcome', 'you said hello'])
+  assert.deepEqual(second.received, ['welcome', 'you said hello'])
   assert.deepEqual(fixture.handlers, ['phone', null])
   await fixture.devices.revoke('phone')
   const third = await fixture.handshakeWithKey(token!, 'hello')
-  assert.deepEqual([third.heard, third.end?.[0]], [[], CLOSE.unauthorized])
+  assert.deepEqual([third.received, third.end?.[0]], [[], CLOSE.unauthorized])
 })
 
 test('a pairing code is single-use, allows five attempts and expires after two minutes', async () => {
@@ -117,10 +117,16 @@ test('a pairing code is single-use, allows five attempts and expires after two m
 test("pairing by QR code requires both the agent's key and the correct code", async () => {
   const fixture = new Fixture()
   const request = { code: fixture.offer(), name: 'phone', token: null }
-  const wrong = await fixture.handshakeWithKey(JSON.stringify({ ...request, code: wrongCode(request.code) }))
-  assert.equal(JSON.parse(wrong.heard[0]!).refused, 'wrong')
-  assert.ok(JSON.parse((await fixture.handshakeWithKey(JSON.stringify(request))).heard[0]!).token)
+  const rejected = await fixture.handshakeWithKey(
+    JSON.stringify({ ...request, code: wrongCode(request.code) }),
+  )
+  assert.equal(JSON.parse(rejected.received[0]!).refused, 'wrong')
+  assert.ok(JSON.parse((await fixture.handshakeWithKey(JSON.stringify(request))).received[0]!).token)
   const { message } = noiseInitiate(publicKeyOf(newSecret()), SESSION_PROLOGUE)
-  const end = (await fixture.call(Uint8Array.of(TARGET.key, ...message), () => assert.fail('the agent responded to an invalid handshake'))).end
+  const end = (
+    await fixture.call(Uint8Array.of(TARGET.key, ...message), () =>
+      assert.fail('the agent responded to an invalid handshake'),
+    )
+  ).end
   assert.equal(end?.[0], CLOSE.malformed)
 })

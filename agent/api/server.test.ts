@@ -8,10 +8,10 @@ import { type TestContext, test } from 'node:test'
 import type { DeviceRow, FromAgent, Media, PairingOffer, Reply } from '@skep/wire/agent/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
 import { formatPairingCode, PAIRING_PATH, type PairingReply } from '@skep/wire/agent/pairing.ts'
-import { Access } from './auth/access.ts'
 import type { ControlledAgent } from './agent.ts'
-import { Devices, type StoredDevice } from './auth/devices.ts'
+import { Access } from './auth/access.ts'
 import { CommandError } from './auth/command-error.ts'
+import { Devices, type StoredDevice } from './auth/devices.ts'
 import { type ControlOptions, ControlServer } from './server.ts'
 
 const TOKEN = 'a-token-of-more-than-32-characters-0'
@@ -71,14 +71,19 @@ async function open(t: TestContext, enableTls: ControlOptions['enableTls'] = nul
     devices,
     webUiAddresses: () => ({ origins: ['http://192.0.2.1:5550'], local: false, relay: null }),
     onCodeIssued: () => {},
-    push: { publicKey: async () => 'key', subscribe: async () => {}, unsubscribe: async () => {}, test: async () => {} },
+    push: {
+      publicKey: async () => 'key',
+      subscribe: async () => {},
+      unsubscribe: async () => {},
+      test: async () => {},
+    },
     ...{ agent, access: new Access(TOKEN, [], devices), now: () => clock.now, enableTls },
     handleGet: async (path) => (path === '/livez' ? { code: 200, text: 'ok\n' } : null),
     onInternalError: (_error, command) => bugs.push(command),
   })
   const port = await server.listen('127.0.0.1', 0)
   t.after(() => server.stop())
-  return { agent, bugs, clock, kept: saved, port }
+  return { agent, bugs, clock, saved, port }
 }
 
 const connect = (port: number, token = TOKEN): WebSocket =>
@@ -273,7 +278,7 @@ const paired = async (port: number, issuerToken = TOKEN): Promise<{ token: strin
   (await redeem(port, await offered(port, issuerToken))) as { token: string; name: string }
 
 test('a pairing code pairs one device once, and the token is not stored', async (t) => {
-  const { port, kept: saved } = await open(t)
+  const { port, saved } = await open(t)
   const code = await offered(port)
   // Enter the code as a user might type it: grouped and in lowercase.
   const phone = (await redeem(port, formatPairingCode(code).toLowerCase())) as { token: string; name: string }
@@ -281,8 +286,8 @@ test('a pairing code pairs one device once, and the token is not stored', async 
   assert.deepEqual(await redeem(port, code), { refused: 'used' })
   const { devices } = await statusFor<{ devices: DeviceRow[] }>(port, { command: 'devices' }, phone.token)
   assert.deepEqual(
-    devices.map(({ name, current, connected: connectionCount }) => ({ name, own: current, connectionCount })),
-    [{ name: 'Phone', own: true, connectionCount: true }],
+    devices.map(({ name, current, connected: connectionCount }) => ({ name, current, connectionCount })),
+    [{ name: 'Phone', current: true, connectionCount: true }],
   )
   assert.ok(!JSON.stringify(saved).includes(phone.token))
   // Pairing again with an existing token keeps the same device.
@@ -303,7 +308,7 @@ test('a pairing code expires after two minutes or five wrong attempts', async (t
 })
 
 test('revoking a device immediately ends its connections, media URLs and the devices it paired', async (t) => {
-  const { port, kept: saved } = await open(t)
+  const { port, saved } = await open(t)
   const phone = await paired(port)
   const thief = await paired(port, phone.token)
   const other = await paired(port)

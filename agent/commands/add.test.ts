@@ -16,19 +16,19 @@ import type { AgentClient } from './connection.ts'
 const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 const magnet = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}`
 
-async function run(link: AgentClient, name: string, options: Record<string, unknown>, ...args: string[]) {
+async function run(client: AgentClient, name: string, options: Record<string, unknown>, ...args: string[]) {
   const [out, errors]: [string[], string[]] = [[], []]
   const { signal } = new AbortController()
   const print = (line: string): void => void out.push(line)
   const printStatus = (line: string): void => void errors.push(line)
-  const context = { link, json: options.json === true, options, print, printStatus, signal }
+  const context = { client, json: options.json === true, options, print, printStatus, signal }
   const code = await ADD_COMMANDS.find((subcommand) => subcommand.name === name)!.run(context, ...args)
   return { code, out, errors }
 }
 
 test('add continues after an invalid source and reports every result', async (t) => {
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir)
+  const { client } = await agent(baseDir)
   const [missing, broken, list] = [
     join(baseDir, 'missing'),
     join(baseDir, 'b.torrent'),
@@ -38,33 +38,38 @@ test('add continues after an invalid source and reports every result', async (t)
   await writeFile(list, `${magnet('4')}\n`)
   const pasted = `${magnet('2')}\nmagnet:?dn=x\n${'3'.repeat(40)}`
   const args = [magnet('1'), missing, pasted, broken, 'http://127.0.0.1:1/a?key=secret', list]
-  const { code, out, errors } = await run(link, 'add', { json: true }, ...args)
+  const { code, out, errors } = await run(client, 'add', { json: true }, ...args)
   const results = out.map((line) => JSON.parse(line)).map((one) => one.infoHash?.[0] ?? one.source)
   assert.deepEqual(results, ['1', missing, '2', 'magnet:?dn=x', '3', broken, 'http://127.0.0.1:1/a', '4'])
   assert.deepEqual([code, errors.length], [USAGE, 4])
-  assert.equal((await link.request({ command: 'list' })).torrents.length, 4)
+  assert.equal((await client.request({ command: 'list' })).torrents.length, 4)
 })
 
 test('add gives a known torrent its labels, and says that --folder does not move it', async (t) => {
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir)
-  await run(link, 'add', { label: ['old'] }, magnet('1'))
-  const other = await run(link, 'add', { label: ['new'], folder: join(baseDir, 'files/other') }, magnet('1'))
-  const [row] = (await link.request({ command: 'list' })).torrents
+  const { client } = await agent(baseDir)
+  await run(client, 'add', { label: ['old'] }, magnet('1'))
+  const other = await run(
+    client,
+    'add',
+    { label: ['new'], folder: join(baseDir, 'files/other') },
+    magnet('1'),
+  )
+  const [row] = (await client.request({ command: 'list' })).torrents
   assert.deepEqual(row!.labels, ['old', 'new'])
   assert.match(other.errors.join(), /stays in \S+files; .*skep agent move/)
   for (const options of [{}, { folder: row!.folder }])
-    assert.deepEqual((await run(link, 'add', options, magnet('1'))).errors, [])
+    assert.deepEqual((await run(client, 'add', options, magnet('1'))).errors, [])
 })
 
 test('add --wait waits for the valid sources, also for duplicates, and keeps the exit code', async (t) => {
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir)
+  const { client } = await agent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
-  const { torrent } = await link.request({ command: 'publish', path })
-  assert.equal((await run(link, 'add', { wait: true }, torrent, torrent)).code, OK)
-  const { code, out } = await run(link, 'add', { wait: true }, 'http://127.0.0.1:1/', torrent)
+  const { torrent } = await client.request({ command: 'publish', path })
+  assert.equal((await run(client, 'add', { wait: true }, torrent, torrent)).code, OK)
+  const { code, out } = await run(client, 'add', { wait: true }, 'http://127.0.0.1:1/', torrent)
   assert.equal(code, FAILURE)
   assert.match(out.at(-1)!, /seeding/)
 })
@@ -80,11 +85,11 @@ test('add - reads links from standard input', async (t) => {
 
 test('--with-passkeys exports the passkey, and so does --with-tickets, with a warning', async (t) => {
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir)
+  const { client } = await agent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
   const trackers = ['http://127.0.0.1:1/SECRET/announce']
-  const { infoHash } = await link.request({ command: 'publish', path, trackers })
+  const { infoHash } = await client.request({ command: 'publish', path, trackers })
   const exportWith = (flag: string): Promise<string[]> => {
     const args = ['agent', 'export', infoHash, '-', flag, '--data-dir', join(baseDir, 'data')]
     const child = spawn(process.execPath, [SKEP, ...args])
@@ -99,13 +104,13 @@ test('--with-passkeys exports the passkey, and so does --with-tickets, with a wa
 
 test('export overwrites a different file only with --force', async (t) => {
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir)
+  const { client } = await agent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
-  const { infoHash, torrent } = await link.request({ command: 'publish', path })
-  await assert.rejects(run(link, 'export', {}, infoHash, path), /a different file has this name.*--force/)
+  const { infoHash, torrent } = await client.request({ command: 'publish', path })
+  await assert.rejects(run(client, 'export', {}, infoHash, path), /a different file has this name.*--force/)
   assert.equal(await readFile(path, 'utf8'), 'film')
   for (const options of [{ force: true }, {}])
-    assert.equal((await run(link, 'export', options, infoHash, path)).code, OK)
+    assert.equal((await run(client, 'export', options, infoHash, path)).code, OK)
   assert.deepEqual(await readFile(path), await readFile(torrent))
 })

@@ -17,7 +17,7 @@ import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list
 import { counted } from '@skep/wire/format.ts'
 import { AgentError } from './connection.ts'
 import { selectTorrent } from './selectors.ts'
-import { type Subcommand, type CommandContext, pathFor, printJson } from './subcommand.ts'
+import { type CommandContext, pathFor, printJson, type Subcommand } from './subcommand.ts'
 import { waitFor } from './watch.ts'
 
 /** Delay before hashing progress is first printed, in milliseconds. */
@@ -178,7 +178,7 @@ async function add(context: CommandContext, ...args: string[]): Promise<number> 
 
 async function addSource(context: CommandContext, source: Source): Promise<Added | AgentError> {
   const { folder, tracker, label, paused, choose, sequential, overwrite } = context.options
-  return await context.link
+  return await context.client
     .request({
       command: 'add',
       source,
@@ -193,7 +193,7 @@ async function addSource(context: CommandContext, source: Source): Promise<Added
 }
 
 async function publish(context: CommandContext, path = ''): Promise<number> {
-  const { link, json, print, printStatus, options } = context
+  const { client, json, print, printStatus, options } = context
   const { name, tracker, version, comment, pieceLength } = options
   const pieceLengthBytes = pieceLength === undefined ? undefined : parseBytes(String(pieceLength))
   if (pieceLengthBytes === null)
@@ -202,7 +202,7 @@ async function publish(context: CommandContext, path = ''): Promise<number> {
     throw new UsageError(`--version ${version}: expected v1, v2 or hybrid`)
   let lastReported = 0
   const startedAt = performance.now()
-  const published = await link.request(
+  const published = await client.request(
     {
       command: 'publish',
       path: pathFor(context, path),
@@ -227,24 +227,29 @@ async function publish(context: CommandContext, path = ''): Promise<number> {
   return OK
 }
 
-function reportLeftOut({ printStatus }: CommandContext, { omittedTrackersCount, omittedFields }: Published | Exported): void {
+function reportLeftOut(
+  { printStatus }: CommandContext,
+  { omittedTrackersCount, omittedFields }: Published | Exported,
+): void {
   const parts = [
     ...(omittedTrackersCount > 0 ? [counted(omittedTrackersCount, 'tracker URL')] : []),
     ...omittedFields.map((field) => (field === 'url-list' ? 'web seeds' : `"${sanitizeForTerminal(field)}"`)),
   ]
   if (parts.length === 0) return
   printStatus(`left out or shortened because they can contain your passkey: ${parts.join(', ')}`)
-  printStatus('add --with-passkeys to include them, or let the recipient use their own URL with add --tracker')
+  printStatus(
+    'add --with-passkeys to include them, or let the recipient use their own URL with add --tracker',
+  )
 }
 
 const isVersion = (arg: unknown): arg is 'v1' | 'v2' | 'hybrid' =>
   arg === 'v1' || arg === 'v2' || arg === 'hybrid'
 
 async function exportTorrent(context: CommandContext, arg = '', file?: string): Promise<number> {
-  const { link, json, print, options } = context
-  const { infoHash } = selectTorrent(arg, (await link.request({ command: 'list' })).torrents)
+  const { client, json, print, options } = context
+  const { infoHash } = selectTorrent(arg, (await client.request({ command: 'list' })).torrents)
   const passkeys = options.withPasskeys === true
-  const exported = await link.request({ command: 'export', torrent: infoHash, passkeys })
+  const exported = await client.request({ command: 'export', torrent: infoHash, passkeys })
   const { name, torrent, magnet } = exported
   reportLeftOut(context, exported)
   const bytes = Buffer.from(torrent, 'base64')

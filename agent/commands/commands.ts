@@ -1,19 +1,19 @@
 // Parses and runs the `skep agent` subcommands (`add`, `list` and so on). They act on a running agent through
 // its control socket and print tables, or JSON with `--json`.
 
-import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { type Command, newCommand } from '@skep/cli/command.ts'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
+import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { ADD_COMMANDS } from './add.ts'
-import type { Subcommand } from './subcommand.ts'
-import { MODIFY_COMMANDS } from './modify.ts'
+import { type AgentClient, AgentError } from './connection.ts'
 import { addConnectionOptions, connectToAgent } from './connection-options.ts'
 import { LIMIT_COMMANDS } from './limit.ts'
-import { AgentError, type AgentClient } from './connection.ts'
+import { MODIFY_COMMANDS } from './modify.ts'
 import { PAIRING_COMMANDS } from './pair.ts'
 import { SHOW_COMMANDS } from './show.ts'
+import type { Subcommand } from './subcommand.ts'
 
 export const SUBCOMMANDS: readonly Subcommand[] = [
   ...ADD_COMMANDS,
@@ -67,22 +67,29 @@ function commandOf(program: Command, subcommand: Subcommand): Command {
 
 const collect = (value: string, before: readonly string[] = []): readonly string[] => [...before, value]
 
-async function run(subcommand: Subcommand, command: Command, positionals: readonly string[]): Promise<number> {
+async function run(
+  subcommand: Subcommand,
+  command: Command,
+  positionals: readonly string[],
+): Promise<number> {
   for (const warning of flagWarnings(command)) printErrorLines(warning)
   const options = command.opts()
   const json = options.json === true
   const print = (text: string): void => void process.stdout.write(`${text}\n`)
   const watches = options.watch === true || options.wait === true
-  let link: AgentClient | null = null
+  let client: AgentClient | null = null
   try {
-    link = await connectToAgent(command, process.env)
+    client = await connectToAgent(command, process.env)
     const signal = watches ? catchSignals().startupSignal : new AbortController().signal
-    return await subcommand.run({ link, json, options, print, printStatus: printErrorLines, signal }, ...positionals)
+    return await subcommand.run(
+      { client, json, options, print, printStatus: printErrorLines, signal },
+      ...positionals,
+    )
   } catch (error) {
     if (!(error instanceof AgentError)) throw error
     printErrorLines(error.message)
     return error.exitCode
   } finally {
-    link?.close()
+    client?.close()
   }
 }

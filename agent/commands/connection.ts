@@ -70,30 +70,30 @@ export class AgentClient {
     const secure = hostPort !== address
     const url = `${secure ? 'wss' : 'ws'}://${hostPort}${CONTROL_PATH}`
     const socket = new WebSocket(url, [PROTOCOL, tokenProtocol(token)])
-    const link = new AgentClient(hostPort, secure, socket)
+    const client = new AgentClient(hostPort, secure, socket)
     const timeout = setTimeout(
       () =>
-        link.end(
+        client.end(
           new AgentError(`${hostPort} did not respond within ${CONNECT_TIMEOUT_MS / 1000} s`, UNAVAILABLE),
         ),
       CONNECT_TIMEOUT_MS,
     )
     try {
       await new Promise<void>((resolve, reject) => {
-        link.onDisconnect = reject
-        link.onMessage = (message) => message.kind === 'welcome' && resolve()
-        socket.onmessage = ({ data }) => link.handleMessage(JSON.parse(data as string))
-        socket.onerror = () => link.end(unreachableError(hostPort, secure))
-        socket.onclose = ({ code }) => link.end(closeError(code, hostPort))
+        client.onDisconnect = reject
+        client.onMessage = (message) => message.kind === 'welcome' && resolve()
+        socket.onmessage = ({ data }) => client.handleMessage(JSON.parse(data as string))
+        socket.onerror = () => client.end(unreachableError(hostPort, secure))
+        socket.onclose = ({ code }) => client.end(closeError(code, hostPort))
       })
     } finally {
       clearTimeout(timeout)
     }
-    link.onDisconnect = () => {}
-    link.onMessage = () => {}
+    client.onDisconnect = () => {}
+    client.onMessage = () => {}
     // From here on, `onclose` reports a failure as a lost connection rather than an unreachable agent.
     socket.onerror = null
-    return link
+    return client
   }
 
   /**
@@ -154,7 +154,8 @@ const closeError = (code: number, address: string): AgentError => {
       `the agent at ${address} rejected the token; check --data-dir or --token-file`,
       NO_PERMISSION,
     )
-  if (code === CLOSE.busy) return new AgentError(`the agent at ${address} has too many connections`, TEMPORARY)
+  if (code === CLOSE.busy)
+    return new AgentError(`the agent at ${address} has too many connections`, TEMPORARY)
   if (code === CLOSE.stopping) return new AgentError(`the agent at ${address} is shutting down`, TEMPORARY)
   if (code === CLOSE.malformed)
     return new AgentError(`the agent at ${address} uses a different protocol version`, FAILURE)

@@ -3,12 +3,12 @@
 
 import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { parseBytes } from '@skep/cli/options/values.ts'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Settings, TorrentRow } from '@skep/wire/agent/control.ts'
-import { type Subcommand, type CommandContext, printJson } from './subcommand.ts'
-import { selectTorrents } from './selectors.ts'
 import { DAYS, limitsText, ratesText } from './format.ts'
+import { selectTorrents } from './selectors.ts'
+import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
 
 /** Default upload rate for slow seeding: enough to keep a swarm alive with little load on the link. */
 const DEFAULT_SLOW_RATE = '50KiB'
@@ -48,7 +48,7 @@ function rateOf(flag: string, text: unknown): number | null | undefined {
 }
 
 async function limit(context: CommandContext, ...args: string[]): Promise<number> {
-  const { link, options } = context
+  const { client, options } = context
   const { peer, alternative: on, schedule } = options
   const down = rateOf('down', options.down)
   const up = rateOf('up', options.up)
@@ -58,7 +58,7 @@ async function limit(context: CommandContext, ...args: string[]): Promise<number
       throw new UsageError(
         '--schedule, --alternative and --slow-after apply to the whole agent; omit the torrent',
       )
-    const selected = selectTorrents(args, (await link.request({ command: 'list' })).torrents)
+    const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
     if (down === undefined && up === undefined) {
       if (peer !== undefined) throw new UsageError('--peer needs --down or --up')
       showLimits(context, selected)
@@ -66,7 +66,7 @@ async function limit(context: CommandContext, ...args: string[]): Promise<number
     }
     const torrents = selected.map(({ infoHash }) => infoHash)
     if (torrents.length > 0)
-      await link.request({
+      await client.request({
         command: 'limit',
         torrents,
         ...rates,
@@ -78,7 +78,7 @@ async function limit(context: CommandContext, ...args: string[]): Promise<number
   }
   if (peer !== undefined) throw new UsageError('--peer needs a torrent')
   // Validate all options before changing anything.
-  let settings = await link.request({ command: 'settings' })
+  let settings = await client.request({ command: 'settings' })
   const alternative = alternativeOf(settings, {
     down: rateOf('alternative-down', options.alternativeDown),
     up: rateOf('alternative-up', options.alternativeUp),
@@ -87,14 +87,14 @@ async function limit(context: CommandContext, ...args: string[]): Promise<number
   })
   const slowSeeding = slowOf(settings, options.slowAfter, rateOf('slow-up', options.slowUp))
   if (alternative !== null || slowSeeding !== undefined || down !== undefined || up !== undefined)
-    settings = await link.request({
+    settings = await client.request({
       command: 'settings',
       ...rates,
       ...(alternative === null ? {} : { alternative }),
       ...(slowSeeding === undefined ? {} : { slowSeeding }),
     })
   if (context.json) printJson(context, settings)
-  else context.print(limitsText(settings, (await link.request({ command: 'list' })).agent))
+  else context.print(limitsText(settings, (await client.request({ command: 'list' })).agent))
   return OK
 }
 
@@ -103,7 +103,8 @@ function showLimits(context: CommandContext, torrents: readonly TorrentRow[]): v
     return { infoHash, name, downLimit, upLimit }
   })
   if (context.json) printJson(context, limits)
-  else for (const torrent of limits) context.print(`${sanitizeForTerminal(torrent.name)}: ${ratesText(torrent)}`)
+  else
+    for (const torrent of limits) context.print(`${sanitizeForTerminal(torrent.name)}: ${ratesText(torrent)}`)
 }
 
 /** Returns the new slow seeding setting: null to disable it, or undefined if neither option was given. */

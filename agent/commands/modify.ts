@@ -14,8 +14,8 @@ import type {
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
 import { counted } from '@skep/wire/format.ts'
-import { type Subcommand, type CommandContext, pathFor, printJson } from './subcommand.ts'
 import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
+import { type CommandContext, pathFor, printJson, type Subcommand } from './subcommand.ts'
 import { waitFor } from './watch.ts'
 
 const TORRENTS = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as const
@@ -23,7 +23,12 @@ const TORRENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
 
 export const MODIFY_COMMANDS: readonly Subcommand[] = [
   { name: 'pause', summary: 'Pause torrents.', positionals: [TORRENTS], run: torrentsAction('pause') },
-  { name: 'resume', summary: 'Resume paused torrents.', positionals: [TORRENTS], run: torrentsAction('resume') },
+  {
+    name: 'resume',
+    summary: 'Resume paused torrents.',
+    positionals: [TORRENTS],
+    run: torrentsAction('resume'),
+  },
   {
     name: 'remove',
     summary: 'Remove torrents. Their files stay unless --data is given.',
@@ -95,12 +100,12 @@ const DONE: { readonly [change in Change]: string } = {
 
 function torrentsAction(command: Change) {
   return async (context: CommandContext, ...args: string[]): Promise<number> => {
-    const { link, json, print, options } = context
-    const selected = selectTorrents(args, (await link.request({ command: 'list' })).torrents)
+    const { client, json, print, options } = context
+    const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
     const torrents = selected.map(({ infoHash }) => infoHash)
     // `all` is valid even if there are no torrents.
     if (torrents.length > 0)
-      await link.request(
+      await client.request(
         command === 'verify' && options.overwrite === true
           ? { command, torrents, overwrite: true }
           : { command, torrents },
@@ -113,16 +118,16 @@ function torrentsAction(command: Change) {
 }
 
 async function remove(context: CommandContext, ...args: string[]): Promise<number> {
-  const { link, json, print, options } = context
+  const { client, json, print, options } = context
   const [data, adopted] = [options.data === true, options.adopted === true]
   if (adopted && !data) throw new UsageError('--adopted deletes files, so it also needs --data')
-  const selected = selectTorrents(args, (await link.request({ command: 'list' })).torrents)
+  const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
   const torrents = selected.map(({ infoHash }) => infoHash)
   // Agents up to 0.4.0 return null.
   const result: Removed | null =
     torrents.length === 0
       ? null
-      : await link.request({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
+      : await client.request({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
   const deleted = data && result !== null ? `; deleted ${counted(result.deleted, 'file')}` : ''
   if (json) printJson(context, data ? { torrents, ...result } : torrents)
   else print(`removed: ${describeTorrents(selected)}${deleted}`)
@@ -152,13 +157,13 @@ const describeTorrents = (torrents: readonly TorrentRow[]): string =>
   torrents.length === 1 ? sanitizeForTerminal(torrents[0]!.name) : counted(torrents.length, 'torrent')
 
 async function label(context: CommandContext, ...args: string[]): Promise<number> {
-  const { link, json, print, options } = context
+  const { client, json, print, options } = context
   const [add = [], remove = []] = [options.add, options.remove] as (string[] | undefined)[]
   const listSelected = async (): Promise<readonly TorrentRow[]> =>
-    selectTorrents(args, (await link.request({ command: 'list' })).torrents)
+    selectTorrents(args, (await client.request({ command: 'list' })).torrents)
   const torrents = (await listSelected()).map(({ infoHash }) => infoHash)
   if (torrents.length > 0 && add.length + remove.length > 0)
-    await link.request({ command: 'label', torrents, add, remove })
+    await client.request({ command: 'label', torrents, add, remove })
   const now = await listSelected()
   if (json)
     printJson(
@@ -172,15 +177,15 @@ async function label(context: CommandContext, ...args: string[]): Promise<number
 }
 
 async function move(context: CommandContext, arg = '', folder = ''): Promise<number> {
-  const torrent = selectTorrent(arg, (await context.link.request({ command: 'list' })).torrents)
-  const result = await context.link.request({
+  const torrent = selectTorrent(arg, (await context.client.request({ command: 'list' })).torrents)
+  const result = await context.client.request({
     command: 'move',
     torrent: torrent.infoHash,
     folder: pathFor(context, folder),
   })
   // Print the path as the agent resolved it. A remote agent resolves relative paths against its
   // `--download-dir`.
-  const { torrents } = await context.link.request({ command: 'list' })
+  const { torrents } = await context.client.request({ command: 'list' })
   const newFolder = torrents.find(({ infoHash }) => infoHash === torrent.infoHash)?.folder ?? folder
   if (context.json) printJson(context, { infoHash: torrent.infoHash, folder: newFolder, ...result })
   else context.print(`moved: ${sanitizeForTerminal(torrent.name)} to ${sanitizeForTerminal(newFolder)}`)
@@ -189,12 +194,13 @@ async function move(context: CommandContext, arg = '', folder = ''): Promise<num
 }
 
 async function rename(context: CommandContext, arg = '', fileArg = '', name = ''): Promise<number> {
-  const { link, json, print } = context
-  const torrent = selectTorrent(arg, (await link.request({ command: 'list' })).torrents).infoHash
-  const { files = [] } = await link.request({ command: 'show', torrent, parts: ['files'] })
+  const { client, json, print } = context
+  const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
+  const { files = [] } = await client.request({ command: 'show', torrent, parts: ['files'] })
   const [found, another] = selectFiles(fileArg, files)
-  if (another !== undefined) throw new UsageError(`${sanitizeForTerminal(fileArg)} matches more than one file`)
-  const result = await link.request({ command: 'rename', torrent, file: found!.file, name })
+  if (another !== undefined)
+    throw new UsageError(`${sanitizeForTerminal(fileArg)} matches more than one file`)
+  const result = await client.request({ command: 'rename', torrent, file: found!.file, name })
   if (json) printJson(context, { infoHash: torrent, file: found!.file, name, ...result })
   else print(`renamed: ${sanitizeForTerminal(found!.path)} to ${sanitizeForTerminal(name)}`)
   printKept(context, result)
@@ -206,24 +212,27 @@ const PEER_PRIORITIES: readonly PeerPriority[] = ['pin', 'boost', 'normal', 'ban
 const PEER = /^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+):\d{1,5}$/i
 
 async function prioritize(context: CommandContext, arg = '', ...assignments: string[]): Promise<number> {
-  const { link, json, print, options } = context
+  const { client, json, print, options } = context
   const { sequential } = options
   if (sequential !== undefined && sequential !== 'on' && sequential !== 'off')
     throw new UsageError(`--sequential ${sequential}: expected on or off`)
   if (sequential === undefined && assignments.length === 0)
     throw new UsageError('prioritize needs FILE=high, PEER=pin or --sequential on')
-  const torrent = selectTorrent(arg, (await link.request({ command: 'list' })).torrents).infoHash
+  const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
   const read = assignments.map(parseAssignment)
   const fileAssignments = read.filter(({ target }) => !PEER.test(target))
   const { files: rows = [] } =
-    fileAssignments.length === 0 ? {} : await link.request({ command: 'show', torrent, parts: ['files'] })
+    fileAssignments.length === 0 ? {} : await client.request({ command: 'show', torrent, parts: ['files'] })
   const files = fileAssignments.flatMap(({ target, priority }) =>
-    selectFiles(target, rows).map(({ file }) => ({ file, priority: parsePriority(priority, FILE_PRIORITIES) })),
+    selectFiles(target, rows).map(({ file }) => ({
+      file,
+      priority: parsePriority(priority, FILE_PRIORITIES),
+    })),
   )
   const peers = read
     .filter(({ target }) => PEER.test(target))
     .map(({ target, priority }) => ({ peer: target, priority: parsePriority(priority, PEER_PRIORITIES) }))
-  await link.request({
+  await client.request({
     command: 'prioritize',
     torrent,
     ...(files.length === 0 ? {} : { files }),
@@ -251,8 +260,8 @@ function parsePriority<P extends string>(priority: string, priorities: readonly 
 }
 
 async function connect(context: CommandContext, arg = '', ...peers: string[]): Promise<number> {
-  const torrent = selectTorrent(arg, (await context.link.request({ command: 'list' })).torrents)
-  await context.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
+  const torrent = selectTorrent(arg, (await context.client.request({ command: 'list' })).torrents)
+  await context.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
   if (context.json) printJson(context, { infoHash: torrent.infoHash, peers })
   else context.print(`added ${counted(peers.length, 'peer')} to ${sanitizeForTerminal(torrent.name)}`)
   return OK

@@ -3,15 +3,15 @@
 
 import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
-import { suggestion } from '@skep/cli/suggest.ts'
-import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { showMilliseconds } from '@skep/cli/options/values.ts'
+import { suggestion } from '@skep/cli/suggest.ts'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
 import { formatPairingCode, pairingUrl, relayedPairingUrl } from '@skep/wire/agent/pairing.ts'
-import { type Subcommand, type CommandContext, printJson } from './subcommand.ts'
 import { qrLines } from './qr.ts'
+import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
 
 const MINUTE_MS = 60_000
 
@@ -34,12 +34,16 @@ export const PAIRING_COMMANDS: readonly Subcommand[] = [
 ]
 
 async function pair(context: CommandContext): Promise<number> {
-  const { link, json, options, print } = context
+  const { client, json, options, print } = context
   const url = options.url === undefined ? null : originOf(String(options.url))
-  const offered = await link.request({ command: 'pair' })
+  const offered = await client.request({ command: 'pair' })
   const offer = url === null ? offered : { ...offered, origins: [url], local: false }
   const address = pairingUrl(offer.origins[0]!, offer.code)
-  const display = { showQrCode: process.stdout.isTTY, hostFlag: '--control-host', newCodeHint: 'run this command again' }
+  const display = {
+    showQrCode: process.stdout.isTTY,
+    hostFlag: '--control-host',
+    newCodeHint: 'run this command again',
+  }
   const relayUrl =
     offer.relay === null ? null : relayedPairingUrl(offer.relay.origin, offer.code, offer.relay.key)
   if (json) printJson(context, { ...offer, address, relayed: relayUrl })
@@ -63,7 +67,10 @@ export type InvitationOptions = {
 }
 
 /** Returns the text that tells the user how to open the web UI and pair a device. */
-export function invitation({ code, origins, local, relay }: PairingOffer, display: InvitationOptions): string {
+export function invitation(
+  { code, origins, local, relay }: PairingOffer,
+  display: InvitationOptions,
+): string {
   const [origin = ''] = origins
   const address = pairingUrl(origin, code)
   const relayUrl = relay === null ? null : relayedPairingUrl(relay.origin, code, relay.key)
@@ -91,8 +98,8 @@ export function invitation({ code, origins, local, relay }: PairingOffer, displa
 }
 
 async function devices(context: CommandContext, action?: string, name?: string): Promise<number> {
-  const { link, json, print } = context
-  const { devices: known } = await link.request({ command: 'devices' })
+  const { client, json, print } = context
+  const { devices: known } = await client.request({ command: 'devices' })
   if (action === undefined) {
     if (json) printJson(context, known)
     else
@@ -106,7 +113,7 @@ async function devices(context: CommandContext, action?: string, name?: string):
   const names = known.map((device) => device.name)
   // Fall back to a case-insensitive match.
   const device = names.find((candidate) => candidate === name) ?? selectDevice(names, name)
-  const { revoked } = await link.request({ command: 'revoke', device })
+  const { revoked } = await client.request({ command: 'revoke', device })
   if (json) printJson(context, revoked)
   else print(`revoked: ${revoked.map(sanitizeForTerminal).join(', ')}`)
   return OK

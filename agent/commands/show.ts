@@ -2,10 +2,10 @@
 
 import { OK, USAGE } from '@skep/cli/exit-codes.ts'
 import type { Listed } from '@skep/wire/agent/control.ts'
-import { type Subcommand, type CommandContext, printJson } from './subcommand.ts'
 import { AgentError } from './connection.ts'
-import { selectFiles, selectTorrent } from './selectors.ts'
 import { agentLine, progressLine, torrentTable, torrentText } from './format.ts'
+import { selectFiles, selectTorrent } from './selectors.ts'
+import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
 import { drawUntil, watch } from './watch.ts'
 
 export const SHOW_COMMANDS: readonly Subcommand[] = [
@@ -36,7 +36,7 @@ export const SHOW_COMMANDS: readonly Subcommand[] = [
 ]
 
 async function list(context: CommandContext): Promise<number> {
-  const { link, json, print, options, signal } = context
+  const { client, json, print, options, signal } = context
   const label = options.label as string | undefined
   const filterByLabel = ({ agent, torrents }: Listed): Listed => ({
     agent,
@@ -44,13 +44,13 @@ async function list(context: CommandContext): Promise<number> {
   })
   const columns = process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY
   if (options.watch !== true) {
-    const listed = filterByLabel(await link.request({ command: 'list' }))
+    const listed = filterByLabel(await client.request({ command: 'list' }))
     if (json) printJson(context, listed.torrents)
     else for (const line of [...torrentTable(listed.torrents, columns), agentLine(listed)]) print(line)
   } else if (json || !process.stdout.isTTY) {
     // Print only lines that changed, so that agent-level updates such as free disk space produce no output.
     let last = new Set<string>()
-    await watch(link, signal, (listed) => {
+    await watch(client, signal, (listed) => {
       const { torrents } = filterByLabel(listed)
       const lines = new Set(json ? [JSON.stringify(torrents)] : torrents.map(progressLine))
       for (const line of lines) if (!last.has(line)) print(line)
@@ -66,14 +66,14 @@ async function list(context: CommandContext): Promise<number> {
 }
 
 async function show(context: CommandContext, arg = ''): Promise<number> {
-  const { torrents } = await context.link.request({ command: 'list' })
+  const { torrents } = await context.client.request({ command: 'list' })
   const torrent = selectTorrent(arg, torrents)
   const show = { command: 'show', torrent: torrent.infoHash } as const
   const parts = ['files', 'peers', 'pieces', 'trackers'] as const
-  const details = await context.link.request({ ...show, parts: [...parts, 'log'] }).catch((error) => {
+  const details = await context.client.request({ ...show, parts: [...parts, 'log'] }).catch((error) => {
     // Agents up to 0.4.0 have no event log and reject the `log` part.
     if (error instanceof AgentError && error.exitCode === USAGE)
-      return context.link.request({ ...show, parts: [...parts] })
+      return context.client.request({ ...show, parts: [...parts] })
     throw error
   })
   // The peer list in `details` replaces the peer count in `torrent`.
@@ -83,15 +83,15 @@ async function show(context: CommandContext, arg = ''): Promise<number> {
 }
 
 async function media(context: CommandContext, arg = '', fileArg?: string): Promise<number> {
-  const { link } = context
-  const torrent = selectTorrent(arg, (await link.request({ command: 'list' })).torrents).infoHash
-  const { files = [] } = await link.request({ command: 'show', torrent, parts: ['files'] })
+  const { client } = context
+  const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
+  const { files = [] } = await client.request({ command: 'show', torrent, parts: ['files'] })
   const [file] =
     fileArg === undefined
       ? [...selectFiles('all', files)].sort((a, b) => b.sizeBytes - a.sizeBytes)
       : selectFiles(fileArg, files)
-  const found = await link.request({ command: 'media', torrent, file: file?.file ?? 0 })
-  const url = link.origin + found.path
+  const found = await client.request({ command: 'media', torrent, file: file?.file ?? 0 })
+  const url = client.origin + found.path
   if (context.json) printJson(context, { ...found, url })
   else context.print(url)
   return OK

@@ -5,7 +5,7 @@ import { resolve } from 'node:path'
 import type { AgentClient } from './connection.ts'
 
 export type CommandContext = {
-  readonly link: AgentClient
+  readonly client: AgentClient
   readonly json: boolean
   readonly options: Readonly<Record<string, unknown>>
   /** Writes a line to standard output. */
@@ -31,7 +31,8 @@ export type Subcommand = {
  * Resolves `path` against the working directory if the agent is local. For a remote agent, returns it
  * unchanged.
  */
-export const pathFor = ({ link }: CommandContext, path: string): string => (link.isLocal ? resolve(path) : path)
+export const pathFor = ({ client }: CommandContext, path: string): string =>
+  client.isLocal ? resolve(path) : path
 
 export const printJson = ({ print }: CommandContext, value: unknown): void =>
   print(JSON.stringify(value, null, 2))

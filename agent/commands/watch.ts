@@ -5,10 +5,10 @@ import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import type { Listed, TorrentRow } from '@skep/wire/agent/control.ts'
-import type { CommandContext } from './subcommand.ts'
-import type { AgentError, AgentClient } from './connection.ts'
-import { progressLine, torrentTable } from './format.ts'
 import { WatchedState } from './agent-state.ts'
+import type { AgentClient, AgentError } from './connection.ts'
+import { progressLine, torrentTable } from './format.ts'
+import type { CommandContext } from './subcommand.ts'
 
 /** Minimum interval between progress lines when there is no live terminal view, in milliseconds. */
 const PROGRESS_INTERVAL_MS = 5000
@@ -18,7 +18,7 @@ const PROGRESS_INTERVAL_MS = 5000
  * `AgentError` if the connection is lost.
  */
 export async function watch(
-  link: AgentClient,
+  client: AgentClient,
   signal: AbortSignal,
   onUpdate: (listed: Listed) => boolean,
 ): Promise<void> {
@@ -26,15 +26,15 @@ export async function watch(
   await new Promise<void>((resolve, reject: (error: AgentError) => void) => {
     signal.addEventListener('abort', () => resolve(), { once: true })
     if (signal.aborted) resolve()
-    link.onDisconnect = reject
-    link.onMessage = (message) => {
-      if (!watched.apply(message)) link.request({ command: 'subscribe' }).catch(reject)
+    client.onDisconnect = reject
+    client.onMessage = (message) => {
+      if (!watched.apply(message)) client.request({ command: 'subscribe' }).catch(reject)
       else if (watched.current !== null && onUpdate(watched.current)) resolve()
     }
-    link.request({ command: 'subscribe' }).catch(reject)
+    client.request({ command: 'subscribe' }).catch(reject)
   })
-  link.onMessage = () => {}
-  link.onDisconnect = () => {}
+  client.onMessage = () => {}
+  client.onDisconnect = () => {}
 }
 
 /**
@@ -42,7 +42,7 @@ export async function watch(
  * must truncate its output to the terminal width.
  */
 export async function drawUntil(
-  { link, signal }: CommandContext,
+  { client, signal }: CommandContext,
   lines: (listed: Listed, columns: number) => readonly string[],
   isDone: (listed: Listed) => boolean = () => false,
 ): Promise<void> {
@@ -53,7 +53,7 @@ export async function drawUntil(
       : [...lines(listed, columns).slice(0, rows - 1), truncateToColumns('Press Ctrl-C to exit', columns)],
   )
   try {
-    await watch(link, signal, (now) => {
+    await watch(client, signal, (now) => {
       listed = now
       screen.draw()
       return isDone(now)
@@ -68,8 +68,10 @@ const settled = ({ state }: TorrentRow): boolean =>
   state === 'seeding' || state === 'failed' || state === 'paused'
 
 /** Tells the user about files that were saved under another name. */
-async function printConflicts({ link, printStatus }: CommandContext, torrent: string): Promise<void> {
-  const { log = [] } = await link.request({ command: 'show', torrent, parts: ['log'] }).catch(() => ({ log: [] }))
+async function printConflicts({ client, printStatus }: CommandContext, torrent: string): Promise<void> {
+  const { log = [] } = await client
+    .request({ command: 'show', torrent, parts: ['log'] })
+    .catch(() => ({ log: [] }))
   const conflicts = log.filter(({ kind }) => kind === 'conflict')
   for (const { detail } of conflicts) printStatus(sanitizeForTerminal(detail))
   if (conflicts.length > 0) printStatus('to replace such files instead, add the torrent with --overwrite')
@@ -93,7 +95,7 @@ export async function waitFor(context: CommandContext, infoHashes: readonly stri
     )
   else {
     let lastPrintedAt = 0
-    await watch(context.link, context.signal, (listed) => {
+    await watch(context.client, context.signal, (listed) => {
       last = selected(listed)
       const now = performance.now()
       if (!context.json && !isDone(listed) && now - lastPrintedAt >= PROGRESS_INTERVAL_MS) {

@@ -10,9 +10,9 @@ import { HashPool } from '../storage/hashing/pool.ts'
 import { type CreatedTorrent, type CreateTorrentOptions, createTorrent } from './create.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'skep-making-'))
-const hashing = new HashPool()
+const hashPool = new HashPool()
 after(async () => {
-  await hashing.close()
+  await hashPool.close()
   rmSync(folder, { recursive: true, force: true })
 })
 
@@ -31,7 +31,7 @@ chmodSync(join(folder, 'made/c.run'), 0o755)
 
 async function create(options: Partial<CreateTorrentOptions> = {}): Promise<CreatedTorrent> {
   const path = join(folder, 'made')
-  const done = await createTorrent({ path, version: 'v1', pieceLengthBytes: 32_768, hashPool: hashing, ...options })
+  const done = await createTorrent({ path, version: 'v1', pieceLengthBytes: 32_768, hashPool, ...options })
   assert(done.ok, JSON.stringify(done))
   return done
 }
@@ -102,7 +102,7 @@ test('returns a readable reason for invalid input', async () => {
     [{ name: 'two\nlines' }, /some clients reject/],
     [{ name: 'a/b' }, /contains "\/"/],
   ] as const) {
-    const done = await createTorrent({ path: join(folder, 'made'), version: 'v1', hashPool: hashing, ...options })
+    const done = await createTorrent({ path: join(folder, 'made'), version: 'v1', hashPool, ...options })
     assert(!done.ok && reason.test(done.reason), JSON.stringify(done))
   }
 })
@@ -112,6 +112,6 @@ test('fails if a file changes while it is being hashed', async () => {
   write('changing/b', 100_000)
   const path = join(folder, 'changing')
   const progress = (): void => write('changing/a', 99_999)
-  const done = await createTorrent({ path, version: 'v2', hashPool: hashing, progress })
+  const done = await createTorrent({ path, version: 'v2', hashPool, progress })
   assert(!done.ok && /changed during hashing/.test(done.reason), JSON.stringify(done))
 })

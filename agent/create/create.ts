@@ -6,17 +6,17 @@ import { basename, dirname, join } from 'node:path'
 import type { Hash } from '../../wire/bittorrent/contents.ts'
 import { NODE_BYTES } from '../../wire/bittorrent/merkle.ts'
 import { type Metainfo, readMetainfo } from '../../wire/bittorrent/metainfo.ts'
-import { hashPieces } from '../storage/io/check.ts'
 import { filesAt } from '../storage/fs/file-state.ts'
-import { Folder } from '../storage/io/file-set.ts'
 import { Handles } from '../storage/fs/handles.ts'
-import { HASH_BYTES } from '../storage/hashing/job.ts'
-import type { HashPool } from '../storage/hashing/pool.ts'
 import { Layout } from '../storage/fs/layout.ts'
 import { FileGuard } from '../storage/guard/guard.ts'
 import { Ledger } from '../storage/guard/ledger.ts'
-import { defaultPaths } from '../storage/ownership/place.ts'
 import { Registry } from '../storage/guard/registry.ts'
+import { HASH_BYTES } from '../storage/hashing/job.ts'
+import type { HashPool } from '../storage/hashing/pool.ts'
+import { hashPieces } from '../storage/io/check.ts'
+import { Folder } from '../storage/io/file-set.ts'
+import { defaultPaths } from '../storage/ownership/place.ts'
 import { findFiles, InvalidSourceError, type Source, sourceAt } from './files.ts'
 import {
   layOut,
@@ -159,16 +159,16 @@ async function hashAll(
     path: names.get(file) ?? '',
     role: 'published',
   }))
-  const marks = await filesAt(files.map((_, file) => ledger.pathOf(file)))
-  const guard = new FileGuard({ ledger, registry: new Registry(), handles, rootId: '', marks })
+  const stamps = await filesAt(files.map((_, file) => ledger.pathOf(file)))
+  const guard = new FileGuard({ ledger, registry: new Registry(), handles, rootId: '', stamps })
   const folder = new Folder(layout, { handles, preallocate: null }, guard)
   let [done, reported] = [0, 0]
   let unread = -1
   await hashPieces({
     ...{ files: folder, pool: hashPool, signal },
     pieces: Uint32Array.from({ length: piecesCount }, (_, piece) => piece),
-    hashes: version === 'v1' ? 'sha1' : version === 'v2' ? 'merkle' : 'both',
-    hashed(piece, sum) {
+    hashKind: version === 'v1' ? 'sha1' : version === 'v2' ? 'merkle' : 'both',
+    onHashed(piece, sum) {
       if (sum === null) unread = piece
       else {
         sha1?.set(sum.subarray(0, HASH_BYTES.sha1), piece * HASH_BYTES.sha1)

@@ -147,7 +147,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   /**
-   * Sets file priorities as in `RunOptions.filePriorities`. Rejects if data cannot be restored from the parts file.
+   * Sets file priorities as in `RunOptions.filePriorities`. Rejects if data cannot be restored from the parts
+   * file.
    */
   async setFilePriorities(files: readonly number[] | null): Promise<void> {
     const skipped = new Set(files?.flatMap((priority, file) => (priority === 0 ? [file] : [])))
@@ -257,7 +258,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
 
   loaded(piece: number): void {
     for (const changed of this.readers) changed()
-    for (const connection of this.connections.values()) connection.loaded(piece)
+    for (const connection of this.connections.values()) connection.onPieceLoaded(piece)
   }
 
   lost(piece: number): void {
@@ -360,7 +361,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
       },
       onCorruptPiece: (from, piece) => this.webSeeds?.onCorruptPiece(from, piece),
       disconnect: (to, reason) => this.disconnectPeer(peer(to), reason),
-      complete: () => this.completed(),
+      onComplete: () => this.completed(),
     }
   }
 

@@ -5,11 +5,11 @@
 import type { Server } from 'node:net'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { Candidate } from '../torrent/state/events.ts'
-import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
 import { obfuscatedInfoHash } from './encryption/keys.ts'
+import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
 import { type HandshakeCallbacks, PeerHandshake, ProtocolDetector } from './handshake.ts'
-import type { PeerTransport } from './transport/transport.ts'
 import { dialTcp, listenTcp } from './transport/tcp.ts'
+import type { PeerTransport } from './transport/transport.ts'
 
 /** A torrent as the connection manager sees it. */
 export type ConnectableTorrent = {
@@ -167,7 +167,7 @@ export class ConnectionManager {
       },
       failed: (_, closedEarly) => failed(closedEarly),
     }
-    const gotNoResponse = { onData: () => {}, closed: () => failed(false) }
+    const gotNoResponse = { onData: () => {}, onClose: () => failed(false) }
     const tcp = dialTcp(candidate.address, candidate.port, CONNECT_TIMEOUT_MS, gotNoResponse, () => {
       timeout = setTimeout(() => {
         timedOut = true
@@ -177,7 +177,8 @@ export class ConnectionManager {
       if (!encrypted) new PeerHandshake(tcp, infoHash, callbacks)
       else
         new MseInitiator(tcp, infoHash, this.encryption === 'require', {
-          onEstablished: (transport, first) => feedInitialBytes(new PeerHandshake(transport, infoHash, callbacks), first),
+          onEstablished: (transport, first) =>
+            feedInitialBytes(new PeerHandshake(transport, infoHash, callbacks), first),
           failed: () => failed(true),
         })
     })
@@ -221,7 +222,8 @@ export class ConnectionManager {
           (name) => this.byObfuscatedHash.get(keyOf(name)) ?? null,
           this.encryption === 'require',
           {
-            onEstablished: (established, first) => feedInitialBytes(new PeerHandshake(established, null, callbacks), first),
+            onEstablished: (established, first) =>
+              feedInitialBytes(new PeerHandshake(established, null, callbacks), first),
             failed,
           },
         )

@@ -2,11 +2,11 @@
 // torrent. Rejects other protocols, unknown torrents and connections to ourselves.
 
 import {
-  isHandshakePrefix,
   decodeHandshake,
   encodeHandshake,
   HANDSHAKE_BYTES,
   type Handshake,
+  isHandshakePrefix,
 } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { PeerTransport, TransportListener } from './transport/transport.ts'
 
@@ -64,7 +64,7 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
     }
   }
 
-  closed(reason: string): void {
+  onClose(reason: string): void {
     if (this.finished) return
     this.finished = true
     this.callbacks.failed(reason, this.startBytes === 0)
@@ -86,7 +86,7 @@ export class ProtocolDetector implements TransportListener {
   private buffered: Buffer = Buffer.alloc(0)
   private readonly onDetected: (isPlaintext: boolean) => void
   private readonly transport: PeerTransport
-  readonly closed: (reason: string) => void
+  readonly onClose: (reason: string) => void
 
   /**
    * The detection callback must either set the next listener, which then gets the buffered bytes, or close
@@ -99,7 +99,7 @@ export class ProtocolDetector implements TransportListener {
   ) {
     this.transport = transport
     this.onDetected = onDetected
-    this.closed = closed
+    this.onClose = closed
     transport.listener = this
   }
 

@@ -2,7 +2,11 @@
 // batched and flushed once per event loop iteration. All policy is left to the torrent. A protocol violation
 // closes the connection.
 
-import { decodeExtendedHandshake, EXTENDED, type ExtendedHandshake } from '@skep/wire/bittorrent/extensions.ts'
+import {
+  decodeExtendedHandshake,
+  EXTENDED,
+  type ExtendedHandshake,
+} from '@skep/wire/bittorrent/extensions.ts'
 import {
   encodeLong,
   encodeShort,
@@ -13,10 +17,10 @@ import {
   type PeerMessages,
 } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
-import { type BlockSink, IncomingBlock } from './block-receiver.ts'
 import { BlockQueue } from './block-queue.ts'
-import type { PeerTransport, TransportListener } from './transport/transport.ts'
+import { type BlockSink, IncomingBlock } from './block-receiver.ts'
 import type { RateLimiter } from './rate-limit.ts'
+import type { PeerTransport, TransportListener } from './transport/transport.ts'
 import { type BlockSource, MAX_QUEUED_REQUESTS, UploadQueue } from './upload-queue.ts'
 import { type Sender, type SendScheduler, YIELD_MS } from './write-scheduler.ts'
 
@@ -205,14 +209,16 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
    */
   private onChoked(): void {
     const throttled: [number, number, number][] = []
-    if (this.handshake.fast) this.throttledRequests.forEach((piece, begin, length) => throttled.push([piece, begin, length]) > 0)
+    if (this.handshake.fast)
+      this.throttledRequests.forEach((piece, begin, length) => throttled.push([piece, begin, length]) > 0)
     this.throttledRequests.clear()
     this.owner.handleEvent({ kind: 'choke', peer: this.number })
     for (const [piece, begin, length] of throttled) this.emitRequestEvent('reject', piece, begin, length)
   }
 
   onLongMessage(kind: number, body: Uint8Array): void {
-    if (kind === MESSAGE.bitfield) this.owner.handleEvent({ kind: 'bitfield', peer: this.number, bits: body })
+    if (kind === MESSAGE.bitfield)
+      this.owner.handleEvent({ kind: 'bitfield', peer: this.number, bitfield: body })
     else if (kind === MESSAGE.extended && this.handshake.extended) {
       if (body[0] === EXTENDED.handshake) this.onExtendedHandshake(body.subarray(1))
       else this.owner.onExtensionMessage(this, body[0]!, body.subarray(1))
@@ -281,7 +287,8 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   }
 
   cancelRequest(piece: number, begin: number, length: number): void {
-    if (!this.throttledRequests.remove(piece, begin, length)) this.sendMessage(MESSAGE.cancel, piece, begin, length)
+    if (!this.throttledRequests.remove(piece, begin, length))
+      this.sendMessage(MESSAGE.cancel, piece, begin, length)
   }
 
   serve(piece: number, begin: number, length: number): void {
@@ -309,11 +316,11 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   /** Rejects the peer's queued requests for a piece that we no longer have. */
   onPieceLost(piece: number): void {
     for (const { begin, length } of this.uploads.queuedRequestsOf(piece)) this.withdraw(piece, begin, length)
-    this.loaded(piece)
+    this.onPieceLoaded(piece)
   }
 
   /** Resumes uploading once the awaited piece has been read from disk. */
-  loaded(piece: number): void {
+  onPieceLoaded(piece: number): void {
     if (this.uploads.loadingPiece !== piece) return
     this.uploads.loadingPiece = -1
     this.scheduler.add(this)
@@ -385,7 +392,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   }
 
   /** Called when the peer or the network closes the connection. */
-  closed(reason: string): void {
+  onClose(reason: string): void {
     if (!this.isClosed) this.end(reason)
   }
 

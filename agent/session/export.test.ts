@@ -43,8 +43,8 @@ async function exported(
 }
 
 test('`export` leaves out every field of a private torrent that can hold a passkey', async (t) => {
-  const { link } = await agent(await folder(t))
-  const result = await exported(link, 'private', true, {
+  const { client } = await agent(await folder(t))
+  const result = await exported(client, 'private', true, {
     announce: `http://${KEY}.invalid/announce`,
     'announce-list': [PERSONAL, [` ${PLAIN}`]],
     comment: `https://site.invalid/details?id=1&key=${KEY}`,
@@ -59,38 +59,38 @@ test('`export` leaves out every field of a private torrent that can hold a passk
 })
 
 test('`export` of a public torrent keeps only the tracker URLs that have no room for a passkey', async (t) => {
-  const { link } = await agent(await folder(t))
+  const { client } = await agent(await folder(t))
   for (const [i, url] of PERSONAL.entries()) {
-    const listed = await exported(link, `listed ${i}`, false, {
+    const listed = await exported(client, `listed ${i}`, false, {
       'announce-list': [[url], [PLAIN]],
       comment: url,
     })
     assert.deepEqual([listed.tiers, listed.omittedTrackersCount], [[[PLAIN]], 1])
-    await exported(link, `ignored ${i}`, false, { announce: url, 'announce-list': [[PLAIN]] })
+    await exported(client, `ignored ${i}`, false, { announce: url, 'announce-list': [[PLAIN]] })
   }
   const fields = { 'announce-list': [[PLAIN]], comment: 'Hello', 'url-list': `http://${HOST}/files/` }
-  const ordinary = await exported(link, 'ordinary', false, fields)
+  const ordinary = await exported(client, 'ordinary', false, fields)
   assert.equal(ordinary.torrent, ordinary.original)
 })
 
 test('a magnet link cannot be exported while it is unknown whether the torrent is private', async (t) => {
-  const { link } = await agent(await folder(t))
+  const { client } = await agent(await folder(t))
   const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}&tr=${encodeURIComponent(PERSONAL[0]!)}`
-  const { infoHash: torrent } = await link.request({ command: 'add', source: { kind: 'magnet', magnet } })
-  await assert.rejects(link.request({ command: 'export', torrent }))
-  const details = await link.request({ command: 'show', torrent, parts: ['trackers', 'log'] })
-  assert.doesNotMatch(JSON.stringify([details, await link.request({ command: 'list' })]), new RegExp(KEY))
+  const { infoHash: torrent } = await client.request({ command: 'add', source: { kind: 'magnet', magnet } })
+  await assert.rejects(client.request({ command: 'export', torrent }))
+  const details = await client.request({ command: 'show', torrent, parts: ['trackers', 'log'] })
+  assert.doesNotMatch(JSON.stringify([details, await client.request({ command: 'list' })]), new RegExp(KEY))
 })
 
 test('`publish` includes passkeys only when asked, also for a torrent that it published before', async (t) => {
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir, { trackers: [...PERSONAL, PLAIN] })
-  assert.doesNotMatch(JSON.stringify(await link.request({ command: 'list' })), new RegExp(KEY))
+  const { client } = await agent(baseDir, { trackers: [...PERSONAL, PLAIN] })
+  assert.doesNotMatch(JSON.stringify(await client.request({ command: 'list' })), new RegExp(KEY))
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'a')
   for (const isPrivate of [false, true])
     for (const passkeys of [false, true, false]) {
-      const result = await link.request({
+      const result = await client.request({
         command: 'publish',
         path,
         private: isPrivate,
@@ -102,7 +102,7 @@ test('`publish` includes passkeys only when asked, also for a torrent that it pu
       assert.deepEqual([file.includes(PLAIN), file.includes('Mine')], [true, true])
       assert.doesNotMatch(result.magnet, /btmh/, 'the default is v1')
       assert.equal(result.omittedTrackersCount, passkeys ? 0 : PERSONAL.length)
-      const full = await link.request({ command: 'export', torrent: result.infoHash, passkeys: true })
+      const full = await client.request({ command: 'export', torrent: result.infoHash, passkeys: true })
       for (const url of PERSONAL) assert.ok(atob(full.torrent).includes(url), url)
     }
 })

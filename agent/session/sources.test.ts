@@ -46,15 +46,15 @@ test('a .torrent file completes a waiting magnet link, with its private flag, tr
   const first = await agent(baseDir, { trackers: [`${origin}/all`] })
   const top = { announce: `${origin}/own`, 'url-list': `${origin}/data` }
   const { bytes, infoHash, magnet } = torrent('film', top, true)
-  await addLink(first.link, `${magnet}&tr=http://127.0.0.1:1/public`)
-  const added = await addFile(first.link, bytes)
+  await addLink(first.client, `${magnet}&tr=http://127.0.0.1:1/public`)
+  const added = await addFile(first.client, bytes)
   assert.deepEqual(added, { infoHash, name: 'film', known: true, metadataAdded: true })
-  assert.equal((await until(first.link, seeding)).private, true)
+  assert.equal((await until(first.client, seeding)).private, true)
   await first.stop()
 
-  const { link } = await agent(baseDir)
-  await until(link, seeding)
-  const { trackers } = await link.request({ command: 'show', torrent: infoHash, parts: ['trackers'] })
+  const { client } = await agent(baseDir)
+  await until(client, seeding)
+  const { trackers } = await client.request({ command: 'show', torrent: infoHash, parts: ['trackers'] })
   assert.deepEqual(
     trackers!.map(({ url }) => url),
     [origin],
@@ -62,15 +62,15 @@ test('a .torrent file completes a waiting magnet link, with its private flag, tr
 })
 
 test('the magnet link stays paused, and a file that is added paused does not start it', async (t) => {
-  const { link } = await agent(await folder(t))
+  const { client } = await agent(await folder(t))
   for (const [first, second] of [
     ['paused', 'now'],
     ['now', 'paused'],
   ] as const) {
     const { bytes, infoHash, magnet } = torrent(first)
-    await addLink(link, magnet, first)
-    await addFile(link, bytes, second)
-    const row = (await rows(link)).find((row) => row.infoHash === infoHash)!
+    await addLink(client, magnet, first)
+    await addFile(client, bytes, second)
+    const row = (await rows(client)).find((row) => row.infoHash === infoHash)!
     assert.deepEqual([row.name, row.state, row.sizeBytes], [first, 'paused', DATA.length])
   }
 })
@@ -80,44 +80,44 @@ test('a hybrid torrent is one torrent, whichever hash its magnet links name', as
   const { infoHashV1, infoHashV2, name } = readTorrent(bytes)
   const v1 = magnetLink({ infoHashV1, infoHashV2: null })
   const v2 = magnetLink({ infoHashV1: null, infoHashV2 })
-  const { link } = await agent(await folder(t))
+  const { client } = await agent(await folder(t))
   for (const links of [[v2], [v1], [v2, v1]]) {
-    for (const magnet of links) await addLink(link, magnet)
-    const { infoHash } = await addFile(link, bytes)
+    for (const magnet of links) await addLink(client, magnet)
+    const { infoHash } = await addFile(client, bytes)
     for (const magnet of [v1, v2])
-      assert.deepEqual(await addLink(link, magnet), { infoHash, name, known: true })
+      assert.deepEqual(await addLink(client, magnet), { infoHash, name, known: true })
     assert.deepEqual(
-      (await rows(link)).map((row) => row.name),
+      (await rows(client)).map((row) => row.name),
       [name],
     )
-    await link.request({ command: 'remove', torrents: [infoHash] })
+    await client.request({ command: 'remove', torrents: [infoHash] })
   }
 })
 
 test('publishing the files of a waiting magnet link seeds them', async (t) => {
   const baseDir = await folder(t)
-  const { link } = await agent(baseDir)
+  const { client } = await agent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, DATA)
-  const { infoHash, magnet } = await link.request({ command: 'publish', path })
-  await link.request({ command: 'remove', torrents: [infoHash] })
-  await link.request({
+  const { infoHash, magnet } = await client.request({ command: 'publish', path })
+  await client.request({ command: 'remove', torrents: [infoHash] })
+  await client.request({
     command: 'add',
     source: { kind: 'magnet', magnet },
     folder: join(baseDir, 'files/other'),
   })
-  await link.request({ command: 'publish', path })
-  assert.equal((await rows(link))[0]!.state, 'seeding')
+  await client.request({ command: 'publish', path })
+  assert.equal((await rows(client))[0]!.state, 'seeding')
 })
 
 test('a web seed of a torrent that is added again is used', async (t) => {
   const origin = await serve(t, (_, response) => response.end(DATA))
-  const { link } = await agent(await folder(t), { trackers: [origin] })
+  const { client } = await agent(await folder(t), { trackers: [origin] })
   const { bytes, magnet } = torrent('film')
-  await addFile(link, bytes)
-  await until(link, ({ state }) => state === 'downloading')
-  await addLink(link, `${magnet}&ws=${origin}/data`)
-  await until(link, seeding)
+  await addFile(client, bytes)
+  await until(client, ({ state }) => state === 'downloading')
+  await addLink(client, `${magnet}&ws=${origin}/data`)
+  await until(client, seeding)
 })
 
 test('xs supplies the metadata; a forbidden address and a wrong file are reported and skipped', async (t) => {
@@ -126,10 +126,10 @@ test('xs supplies the metadata; a forbidden address and a wrong file are reporte
   const origin = await serve(t, ({ url }, response) =>
     response.end(url === '/a' ? bytes : torrent('b').bytes),
   )
-  const { link } = await agent(await folder(t), { trackers: [origin] })
-  await addLink(link, `${magnet}&xs=${forbidden}/a&xs=${origin}/b&xs=${origin}/a`)
-  await until(link, ({ name }) => name === 'film')
-  const { log } = await link.request({ command: 'show', torrent: infoHash, parts: ['log'] })
+  const { client } = await agent(await folder(t), { trackers: [origin] })
+  await addLink(client, `${magnet}&xs=${forbidden}/a&xs=${origin}/b&xs=${origin}/a`)
+  await until(client, ({ name }) => name === 'film')
+  const { log } = await client.request({ command: 'show', torrent: infoHash, parts: ['log'] })
   const errors = log!.filter(({ kind }) => kind === 'source-error').map(({ detail }) => detail)
   assert.match(errors.join('\n'), /is a loopback address.*\n.*not the .torrent file of this link$/)
 })
@@ -144,24 +144,24 @@ test('at most 8 xs downloads run at once, and the others follow', async (t) => {
     if (++requests === 8) full.resolve()
     void released.promise.then(() => response.end(wanted.bytes))
   })
-  const { link } = await agent(await folder(t), { trackers: [origin] })
-  for (const { magnet, infoHash } of torrents) await addLink(link, `${magnet}&xs=${origin}/${infoHash}`)
+  const { client } = await agent(await folder(t), { trackers: [origin] })
+  for (const { magnet, infoHash } of torrents) await addLink(client, `${magnet}&xs=${origin}/${infoHash}`)
   await full.promise
   // A request that had been sent by now would arrive before this one.
-  await assert.rejects(link.request({ command: 'add', source: { kind: 'url', url: origin } }))
+  await assert.rejects(client.request({ command: 'add', source: { kind: 'url', url: origin } }))
   assert.equal(requests, 8)
   released.resolve()
-  await until(link, ({ name }) => name === 'film11')
+  await until(client, ({ name }) => name === 'film11')
 })
 
 test('a torrent without any bytes gives its metadata to a magnet link', async (t) => {
   const [seed, other] = [await agent(await folder(t)), await agent(await folder(t))]
   const info = { name: 'empty', length: 0, 'piece length': 16_384, pieces: '' }
-  const { infoHash } = await addFile(seed.link, encode({ info }))
-  await until(seed.link, seeding)
-  const { listenPort } = (await seed.link.request({ command: 'list' })).agent
-  await addLink(other.link, `magnet:?xt=urn:btih:${infoHash}&x.pe=127.0.0.1:${listenPort}`)
-  assert.equal((await until(other.link, seeding)).name, 'empty')
+  const { infoHash } = await addFile(seed.client, encode({ info }))
+  await until(seed.client, seeding)
+  const { listenPort } = (await seed.client.request({ command: 'list' })).agent
+  await addLink(other.client, `magnet:?xt=urn:btih:${infoHash}&x.pe=127.0.0.1:${listenPort}`)
+  assert.equal((await until(other.client, seeding)).name, 'empty')
 })
 
 test('a URL can redirect to a magnet link', async (t) => {
@@ -202,9 +202,9 @@ test('DHT nodes of a torrent are contacted, unless it is private or their addres
     allowed.on('message', (bytes) => isDht(bytes) && resolve()),
   )
   const trackers = [allowed, ofPrivate].map((socket) => `udp://${node(socket).join(':')}`)
-  const { link } = await agent(await folder(t), { dht: 'on', dhtBootstrap: [], trackers })
-  await addFile(link, torrent('private', { nodes: [node(ofPrivate)] }, true).bytes)
-  await until(link, ({ state }) => state === 'downloading')
-  await addFile(link, torrent('public', { nodes: ['junk', node(forbidden), node(allowed)] }).bytes)
+  const { client } = await agent(await folder(t), { dht: 'on', dhtBootstrap: [], trackers })
+  await addFile(client, torrent('private', { nodes: [node(ofPrivate)] }, true).bytes)
+  await until(client, ({ state }) => state === 'downloading')
+  await addFile(client, torrent('public', { nodes: ['junk', node(forbidden), node(allowed)] }).bytes)
   await contacted
 })

@@ -1,4 +1,4 @@
-// Temporary, recoverable disturbances for single agents in a simulated swarm: a pause, a full disk, few
+// Temporary, recoverable faults for single agents in a simulated swarm: a pause, a full disk, few
 // buffers, a stalled link, a lost piece, a streaming reader or a changed file selection.
 
 import type { Random } from '@skep/testing/sim/random.ts'

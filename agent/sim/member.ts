@@ -4,11 +4,11 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Effects, PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
-import { expects, step } from '../torrent/step.ts'
+import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import { newTorrent, type Settings, type Torrent } from '../torrent/state/torrent.ts'
+import { expects, step } from '../torrent/step.ts'
 import type { Link, World } from './world.ts'
 
 /** Block contents: valid or corrupt. */
@@ -91,8 +91,7 @@ export class Member {
     if (buffer === undefined) {
       buffer = new Uint32Array(Math.ceil(this.torrent.contents.pieceLengthBytes / BLOCK_BYTES))
       this.buffers.set(piece, buffer)
-      if (this.buffers.size > this.options.buffers)
-        this.world.fail(`${this.name} exceeded its buffer limit`)
+      if (this.buffers.size > this.options.buffers) this.world.fail(`${this.name} exceeded its buffer limit`)
     }
     buffer[begin / BLOCK_BYTES] = data
     this.handleEvent(event)
@@ -106,7 +105,12 @@ export class Member {
       this.buffers.delete(piece)
       if (ok && hasBit(this.torrent.have, piece))
         this.world.fail(`${this.name} has written piece ${piece} twice`)
-      this.handleEvent({ kind: 'verified', piece, ok, hashes: ok && !withHashes ? null : blockHashes(buffer, blocks) })
+      this.handleEvent({
+        kind: 'verified',
+        piece,
+        ok,
+        hashes: ok && !withHashes ? null : blockHashes(buffer, blocks),
+      })
     })
   }
 
@@ -135,7 +139,7 @@ export class Member {
         const { have, havePieces, seeding } = this.torrent
         if (seeding) sendTo(to, (peer) => ({ kind: 'have-all', peer }))
         else if (havePieces === 0) sendTo(to, (peer) => ({ kind: 'have-none', peer }))
-        else sendTo(to, (peer) => ({ kind: 'bitfield', peer, bits: have.slice() }))
+        else sendTo(to, (peer) => ({ kind: 'bitfield', peer, bitfield: have.slice() }))
       },
       have: (to, piece) => sendTo(to, (peer) => ({ kind: 'have', peer, piece })),
       request: block('request'),
@@ -163,7 +167,7 @@ export class Member {
       pex: (to, added) => sendTo(to, (peer) => ({ kind: 'pex', peer, added })),
       connect: (candidate) => this.world.dial(this, candidate),
       disconnect: (peer, reason) => this.links.get(peer)?.cut(reason),
-      complete: () => {
+      onComplete: () => {
         this.finishedMs = this.world.clock.now()
       },
     }

@@ -116,8 +116,8 @@ export class Store implements MemoryConsumer {
       keep: (piece, chunk, memoryChunk) => this.readCache.keep(piece, chunk, memoryChunk),
       hash: verifier.blockHash,
     })
-    const unreadable = (piece: number, error: Error): void => this.markLost(piece, error.message)
-    const cacheBackend = { pieceBytes, read, loaded: events.onLoaded, unreadable }
+    const onUnreadable = (piece: number, error: Error): void => this.markLost(piece, error.message)
+    const cacheBackend = { pieceBytes, read, onLoaded: events.onLoaded, onUnreadable }
     this.readCache = new ReadCache(disk.slab, cacheBackend, this.pieceLengthBytes)
     for (const [piece, blocks] of found.partial) this.pieceBuffers.resume(piece, blocks)
     const readBackOptions = {
@@ -166,7 +166,7 @@ export class Store implements MemoryConsumer {
       ({ ok, blockHashes: hashes }) => {
         if (ok) {
           setBit(this.hashed, piece)
-          this.mark(piece, true)
+          this.setHave(piece, true)
         }
         if (!this.closing.signal.aborted) this.events.onVerified(piece, ok, hashes)
       },
@@ -190,8 +190,8 @@ export class Store implements MemoryConsumer {
   }
 
   /**
-   * Reads a range into the cache, then emits `onLoaded` or `onPieceLost`. Adjacent requests from the same event loop
-   * iteration are merged.
+   * Reads a range into the cache, then emits `onLoaded` or `onPieceLost`. Adjacent requests from the same
+   * event loop iteration are merged.
    */
   load(piece: number, begin: number, length: number): void {
     this.readCache.load(piece, begin, length)
@@ -262,7 +262,7 @@ export class Store implements MemoryConsumer {
     await this.files.close()
   }
 
-  /** Saves for the last time. Afterward the marks explain every file, so no file is dirty any more. */
+  /** Saves for the last time. Afterward the stamps explain every file, so no file is dirty any more. */
   private async saveAndRelease(): Promise<void> {
     await this.save()
     const { ledger } = this.files.guard
@@ -275,7 +275,7 @@ export class Store implements MemoryConsumer {
     return hasBit(this.have, piece)
   }
 
-  private mark(piece: number, present: boolean): void {
+  private setHave(piece: number, present: boolean): void {
     if (this.has(piece) === present) return
     if (present) this.readBackCheck.onPieceWritten(piece)
     else this.readBackCheck.onPieceLost(piece)
@@ -288,7 +288,7 @@ export class Store implements MemoryConsumer {
   private markLost(piece: number, reason: string): void {
     this.readCache.clear(piece)
     if (this.closing.signal.aborted || !this.has(piece)) return
-    this.mark(piece, false)
+    this.setHave(piece, false)
     this.events.onPieceLost(piece, reason)
   }
 
@@ -321,7 +321,8 @@ export class Store implements MemoryConsumer {
         )
         if (error === null) return
         if (!(await shouldWait(error))) throw error
-        if (error instanceof FileChangedError && !this.closing.signal.aborted) this.events.onFileChanged(error.path)
+        if (error instanceof FileChangedError && !this.closing.signal.aborted)
+          this.events.onFileChanged(error.path)
         if (!waiting && this.retrying++ === 0) this.events.onDiskError(describe(error))
         waiting = true
         if (!(await pause(RETRY_MS, this.closing.signal)))
@@ -355,11 +356,11 @@ export class Store implements MemoryConsumer {
       .flushPartialPieces(this.retrying === 0)
       .catch(() => arrivals.flushPartialPieces(false))
     await guard.settle()
-    // A file that is written from here on no longer matches its saved mark, so the next start hashes it.
+    // A file that is written from here on no longer matches its saved stamp, so the next start hashes it.
     // The same goes for all files if a co-writer may have added pieces that this torrent lacks. Their
-    // marks keep the size and mtime, which still reveal an edit.
+    // stamps keep the size and mtime, which still reveal an edit.
     const mayLag = guard.ledger.coWriters.size > 0 && this.missing > 0
-    const marks = guard.marks.map((mark) => (mayLag && mark !== null ? { ...mark, inode: 0n } : mark))
+    const stamps = guard.stamps.map((stamp) => (mayLag && stamp !== null ? { ...stamp, inode: 0n } : stamp))
     const have = Uint8Array.from(this.have)
     const unverified = new Set(this.readBackCheck.unverified)
     const skipped = new Set(files.skipped)
@@ -376,7 +377,7 @@ export class Store implements MemoryConsumer {
     await this.resumeWriter.write({
       have,
       partial,
-      marks,
+      stamps,
       skipped,
       names: new Map(),
       unverified,

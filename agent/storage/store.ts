@@ -5,19 +5,19 @@ import { dirname } from 'node:path'
 import type { Contents } from '../../wire/bittorrent/contents.ts'
 import { bytesOfBits } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
+import { replaceFile } from './fs/atomic-write.ts'
+import { directoryId, isUnchanged } from './fs/file-state.ts'
+import { Layout } from './fs/layout.ts'
+import { FileGuard } from './guard/guard.ts'
+import { isWritable, Ledger } from './guard/ledger.ts'
 import { createPieceVerifier } from './io/digest.ts'
 import type { Disk } from './io/disk.ts'
-import { directoryId, isUnchanged } from './fs/file-state.ts'
 import { Folder } from './io/file-set.ts'
-import { Layout } from './fs/layout.ts'
-import type { LegacyHistory } from './ownership/decide.ts'
-import { FileGuard } from './guard/guard.ts'
-import type { TorrentData } from './ownership/inspect.ts'
-import { isWritable, Ledger } from './guard/ledger.ts'
-import { awaitsHashes, type PlaceOptions, placeFiles } from './ownership/place.ts'
 import { type Resume, readResume, writeResume } from './io/resume.ts'
+import type { LegacyHistory } from './ownership/decide.ts'
+import type { TorrentData } from './ownership/inspect.ts'
+import { awaitsHashes, type PlaceOptions, placeFiles } from './ownership/place.ts'
 import { Store, type StoreEvents } from './storage.ts'
-import { replaceFile } from './fs/atomic-write.ts'
 
 export type { Store, StoreEvents } from './storage.ts'
 
@@ -74,10 +74,13 @@ export async function loadData(contents: Contents, disk: Disk, options: DataOpti
 }
 
 /** Returns a store without files or pieces, for a torrent that must get its piece hashes from peers first. */
-async function openIdle({ layout, ledger, disk, verifier }: TorrentData, events: StoreEvents): Promise<Store> {
+async function openIdle(
+  { layout, ledger, disk, verifier }: TorrentData,
+  events: StoreEvents,
+): Promise<Store> {
   const { registry, handles } = disk
   const rootId = (await directoryId(ledger.root)) ?? ''
-  const guard = new FileGuard({ ledger, registry, handles, rootId, marks: ledger.files.map(() => null) })
+  const guard = new FileGuard({ ledger, registry, handles, rootId, stamps: ledger.files.map(() => null) })
   const none = (): Uint8Array => new Uint8Array(bytesOfBits(layout.contents.piecesCount))
   const found = {
     have: none(),
@@ -92,8 +95,8 @@ async function openIdle({ layout, ledger, disk, verifier }: TorrentData, events:
 }
 
 /**
- * Opens the torrent's files below the directory `root`. Calls `events.setMaxPartialPieces` before it resolves. Rejects with
- * `DataUnavailableError` if files are missing or published files have changed.
+ * Opens the torrent's files below the directory `root`. Calls `events.setMaxPartialPieces` before it
+ * resolves. Rejects with `DataUnavailableError` if files are missing or published files have changed.
  */
 export async function openStore(
   contents: Contents,
@@ -107,25 +110,25 @@ export async function openStore(
   if (await awaitsHashes(data, root, options)) return await openIdle(data, events)
   const { states, have, hashed, partial } = await placeFiles(data, root, options)
   const rootId = (await directoryId(root)) ?? ''
-  // An unchanged file keeps its saved mark, so that a new hard link does not become the baseline.
-  const marks = states.map((now, file) =>
-    isUnchanged(saved?.marks[file] ?? null, now) ? saved!.marks[file]! : now,
+  // An unchanged file keeps its saved stamp, so that a new hard link does not become the baseline.
+  const stamps = states.map((now, file) =>
+    isUnchanged(saved?.stamps[file] ?? null, now) ? saved!.stamps[file]! : now,
   )
-  const guard = new FileGuard({ ledger, registry: disk.registry, handles: disk.handles, rootId, marks })
+  const guard = new FileGuard({ ledger, registry: disk.registry, handles: disk.handles, rootId, stamps })
   for (const [file, state] of states.entries())
     if (state !== null && isWritable(ledger.files[file]!.role)) ledger.written.set(file, state)
   if (options.onConflict !== undefined) guard.onConflict = options.onConflict
   const files = new Folder(layout, disk, guard, saved?.skipped)
   try {
     for (const [file, { lengthBytes, padding }] of contents.files.entries())
-      if (lengthBytes === 0 && !padding && marks[file] === null)
+      if (lengthBytes === 0 && !padding && stamps[file] === null)
         await files.writeFile(file, 0, []).catch(unlessReadOnly)
   } catch (error) {
     await files.close()
     throw error
   }
   const unverified = new Set(
-    saved?.unverified.values().filter((file) => marks[file] === saved.marks[file] && marks[file] !== null),
+    saved?.unverified.values().filter((file) => stamps[file] === saved.stamps[file] && stamps[file] !== null),
   )
   const found = { have, partial, hashed, unverified, extra: saved?.extra, verifier }
   const resumeWriter =
@@ -134,7 +137,7 @@ export async function openStore(
   const isCurrent =
     saved !== null &&
     Buffer.compare(saved.have, have) === 0 &&
-    marks.every((mark, file) => mark === saved.marks[file])
+    stamps.every((stamp, file) => stamp === saved.stamps[file])
   // If this save fails, the next start only has to hash the files again.
   if (!isCurrent) await store.save().catch(() => {})
   return store

@@ -2,11 +2,10 @@
 // other peer has and that have not been uploaded yet, so that peers do not download the same piece at the
 // same time. It stops once every piece has been uploaded or seen elsewhere.
 
-import type { Spread } from './state/torrent.ts'
 import { bytesOfBits, hasBit, setBit } from './state/bitfield.ts'
 import type { Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
-import type { Torrent } from './state/torrent.ts'
+import type { Spread, Torrent } from './state/torrent.ts'
 
 /** Number of pieces suggested when a peer is unchoked. */
 const SUGGESTED = 8
@@ -18,14 +17,14 @@ export function suggestFirst(t: Torrent, peer: Peer, effects: Effects): void {
   if (!t.seeding || !peer.fast || peer.bitfield === null) return
   const { piecesCount } = t.contents
   const next = t.initialSeeding === null ? Math.floor(t.random() * piecesCount) : 0
-  t.initialSeeding ??= { distributed: new Uint8Array(bytesOfBits(piecesCount)), left: piecesCount, next }
+  t.initialSeeding ??= { distributed: new Uint8Array(bytesOfBits(piecesCount)), remaining: piecesCount, next }
   for (let i = 0; i < SUGGESTED; i++) suggestOne(t, t.initialSeeding, peer, effects)
 }
 
 /** Records that a peer requested a piece's first block, and suggests another piece. */
 export function recordUpload(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
   const { initialSeeding: state } = t
-  if (state === null || state.left === 0) return
+  if (state === null || state.remaining === 0) return
   markDistributed(state, piece)
   if (peer.fast) suggestOne(t, state, peer, effects)
 }
@@ -33,11 +32,11 @@ export function recordUpload(t: Torrent, peer: Peer, piece: number, effects: Eff
 function markDistributed(state: Spread, piece: number): void {
   if (hasBit(state.distributed, piece)) return
   setBit(state.distributed, piece)
-  state.left--
+  state.remaining--
 }
 
 function suggestOne(t: Torrent, state: Spread, peer: Peer, effects: Effects): void {
-  for (let scanned = 0; scanned < MAX_SCAN && state.left > 0; scanned++) {
+  for (let scanned = 0; scanned < MAX_SCAN && state.remaining > 0; scanned++) {
     const piece = state.next
     state.next = (piece + 1) % t.contents.piecesCount
     if (hasBit(state.distributed, piece)) continue

@@ -3,18 +3,18 @@
 // disconnected.
 
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import type { Metadata } from './metadata.ts'
 import { bytesOfBits, hasBit } from './state/bitfield.ts'
 import type { Effects, PeerNumber } from './state/events.ts'
-import type { Metadata } from './metadata.ts'
-import { step } from './step.ts'
 import type { Torrent } from './state/torrent.ts'
+import { step } from './step.ts'
 
 /** Transfers the peers, which keep their numbers. `metadata` must not receive any more events. */
 export function transferPeers(metadata: Metadata, t: Torrent, nowMs: number, effects: Effects): void {
   t.candidates.inherit(metadata.candidates)
   // The first message has already been sent, so announce our pieces with `have` instead of a bitfield.
   const replayEffects = { ...effects, sendBitfield: (peer: PeerNumber) => sendAllHaves(t, peer, effects) }
-  for (const { info, extendedHandshake, bits, peerChoking, interested } of metadata.peers.values()) {
+  for (const { info, extendedHandshake, bitfield, peerChoking, interested } of metadata.peers.values()) {
     const { peer, incoming, address, port } = info
     if (!incoming && !t.candidates.knows(address, port)) {
       effects.disconnect(peer, 'was not found by a tracker, and the torrent is private')
@@ -22,8 +22,8 @@ export function transferPeers(metadata: Metadata, t: Torrent, nowMs: number, eff
     }
     step(t, { kind: 'connected', ...info }, nowMs, replayEffects)
     if (extendedHandshake !== null) step(t, extendedHandshake, nowMs, effects)
-    if (bits === null) step(t, { kind: 'have-all', peer }, nowMs, effects)
-    else step(t, { kind: 'bitfield', peer, bits: resizeBitfield(bits, t.contents) }, nowMs, effects)
+    if (bitfield === null) step(t, { kind: 'have-all', peer }, nowMs, effects)
+    else step(t, { kind: 'bitfield', peer, bitfield: resizeBitfield(bitfield, t.contents) }, nowMs, effects)
     if (interested) step(t, { kind: 'interested', peer }, nowMs, effects)
     if (!peerChoking) step(t, { kind: 'unchoke', peer }, nowMs, effects)
   }

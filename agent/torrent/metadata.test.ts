@@ -5,9 +5,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import type { Effects, PeerNumber } from './state/events.ts'
-import { transferPeers } from './metadata-handoff.ts'
 import { Metadata, type MetadataEffects, stepMetadata } from './metadata.ts'
+import { transferPeers } from './metadata-handoff.ts'
+import type { Effects, PeerNumber } from './state/events.ts'
 import { newTorrent } from './state/torrent.ts'
 
 const PART = 16 * 1024
@@ -43,7 +43,8 @@ function magnet(scriptedPeers: readonly ScriptedPeer[]) {
   }
   const state = new Metadata({ peerId: new Uint8Array(20), matchesInfoHash: (info) => same(info, INFO) })
   let nowMs = 0
-  const handleEvent = (event: Parameters<typeof stepMetadata>[1]): void => stepMetadata(state, event, nowMs, effects)
+  const handleEvent = (event: Parameters<typeof stepMetadata>[1]): void =>
+    stepMetadata(state, event, nowMs, effects)
   scriptedPeers.forEach(({ size }, i) => {
     const peer = i + 1
     const peerId = new Uint8Array(20).fill(peer)
@@ -67,12 +68,12 @@ function magnet(scriptedPeers: readonly ScriptedPeer[]) {
       handleEvent({ kind: 'tick' })
     }
   }
-  return { m: state, handleEvent, run, gone: disconnected, onMetadata: () => metadata, nowMs: () => nowMs }
+  return { state, handleEvent, run, disconnected, onMetadata: () => metadata, nowMs: () => nowMs }
 }
 
 test('gets the metadata although most peers are corrupt, unresponsive or claim a huge size', () => {
   const scriptedPeers = [corrupt, silent, silent, silent, huge, small, corrupt, honest]
-  const { run, gone: disconnected, onMetadata: metadata, nowMs } = magnet(scriptedPeers)
+  const { run, disconnected, onMetadata: metadata, nowMs } = magnet(scriptedPeers)
   run()
   assert.ok(metadata() !== null && same(metadata()!, INFO))
   assert.ok(nowMs() < 10_000, `${nowMs()} ms`)
@@ -81,7 +82,7 @@ test('gets the metadata although most peers are corrupt, unresponsive or claim a
 })
 
 test('accepts no metadata and disconnects all peers when all are corrupt', () => {
-  const { run, gone: disconnected, onMetadata: metadata } = magnet([corrupt, small, corrupt])
+  const { run, disconnected, onMetadata: metadata } = magnet([corrupt, small, corrupt])
   run()
   assert.ok(metadata() === null)
   assert.deepEqual(disconnected.toSorted(), [1, 2, 3])
@@ -102,11 +103,11 @@ const contents: Contents = {
 }
 
 test('replays peer state from the metadata phase on the same connections', () => {
-  const { m: state, handleEvent, run } = magnet([honest, honest, honest])
+  const { state, handleEvent, run } = magnet([honest, honest, honest])
   handleEvent({ kind: 'have-all', peer: 1 })
   handleEvent({ kind: 'unchoke', peer: 1 })
   handleEvent({ kind: 'have', peer: 2, piece: 17 })
-  handleEvent({ kind: 'bitfield', peer: 3, bits: new Uint8Array([255, 255, 255]) })
+  handleEvent({ kind: 'bitfield', peer: 3, bitfield: new Uint8Array([255, 255, 255]) })
   run()
   const calls: unknown[][] = []
   const effects = new Proxy({} as Effects, {
@@ -132,7 +133,7 @@ test('replays peer state from the metadata phase on the same connections', () =>
 })
 
 test('a private torrent drops peers that were found through the DHT', () => {
-  const { m: state, handleEvent } = magnet([honest])
+  const { state, handleEvent } = magnet([honest])
   handleEvent({ kind: 'found', source: 'dht', peers: [{ address: '10.0.1.1', port: 1 }] })
   const peerId = new Uint8Array(20).fill(9)
   handleEvent({
@@ -150,11 +151,11 @@ test('a private torrent drops peers that were found through the DHT', () => {
 })
 
 test("copies a peer's bitfield out of the reused read buffer", () => {
-  const { m: state, handleEvent } = magnet([honest])
+  const { state, handleEvent } = magnet([honest])
   const bytes = Buffer.from([0xff, 0x80])
-  handleEvent({ kind: 'bitfield', peer: 1, bits: bytes })
+  handleEvent({ kind: 'bitfield', peer: 1, bitfield: bytes })
   bytes.fill(0)
-  assert.deepEqual([...state.peers.get(1)!.bits!], [0xff, 0x80])
+  assert.deepEqual([...state.peers.get(1)!.bitfield!], [0xff, 0x80])
 })
 
 const MIB = 1024 * 1024
@@ -166,7 +167,12 @@ const part = (peer: PeerNumber, part: number, totalBytes: number) =>
   }) as const
 
 test('a peer that claims the maximum size and stalls does not hold up an honest peer', () => {
-  const { handleEvent, run, onMetadata: metadata, nowMs } = magnet([{ size: 32 * MIB, part: () => null }, honest])
+  const {
+    handleEvent,
+    run,
+    onMetadata: metadata,
+    nowMs,
+  } = magnet([{ size: 32 * MIB, part: () => null }, honest])
   handleEvent(part(1, 0, 32 * MIB))
   run()
   assert.ok(metadata() !== null && nowMs() <= 1000)
@@ -174,12 +180,17 @@ test('a peer that claims the maximum size and stalls does not hold up an honest 
 
 test('unverified metadata of all peers together stays within 64 MiB', () => {
   const size = 32 * MIB
-  const { m: state, handleEvent, gone: disconnected } = magnet(Array.from({ length: 6 }, () => ({ size, part: () => null })))
+  const { state, handleEvent, disconnected } = magnet(
+    Array.from({ length: 6 }, () => ({ size, part: () => null })),
+  )
   let peak = 0
   for (let i = 0; i < size / PART; i++)
     for (const peer of [...state.peers.keys()]) {
       handleEvent(part(peer, i, size))
-      const held = [...state.peers.values()].reduce((sum, { parts, receivedCount }) => sum + (parts ? receivedCount : 0), 0)
+      const held = [...state.peers.values()].reduce(
+        (sum, { parts, receivedCount }) => sum + (parts ? receivedCount : 0),
+        0,
+      )
       peak = Math.max(peak, held * PART)
     }
   assert.equal(peak, 64 * MIB)
@@ -187,7 +198,7 @@ test('unverified metadata of all peers together stays within 64 MiB', () => {
 })
 
 test('a peer that changes the metadata size during the transfer starts over', () => {
-  const { m: state, handleEvent } = magnet([{ size: 2 * PART, part: () => null }])
+  const { state, handleEvent } = magnet([{ size: 2 * PART, part: () => null }])
   handleEvent(part(1, 1, 2 * PART))
   handleEvent({ ...state.peers.get(1)!.extendedHandshake!, metadataBytes: PART })
   handleEvent(part(1, 0, PART))

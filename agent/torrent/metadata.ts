@@ -48,7 +48,7 @@ type MetadataPeer = {
   readonly info: PeerInfo
   extendedHandshake: Extract<TorrentEvent, { kind: 'extended-handshake' }> | null
   /** The peer's bitfield, or null if it has all pieces. */
-  bits: Uint8Array | null
+  bitfield: Uint8Array | null
   peerChoking: boolean
   interested: boolean
   /** The metadata parts received, or null if no transfer is running. */
@@ -74,7 +74,7 @@ export class Metadata {
   readonly peerId: string
   readonly candidates = new Candidates(false)
   readonly peers = new Map<PeerNumber, MetadataPeer>()
-  known = false
+  hasMetadata = false
   nowMs = 0
 
   constructor(options: Options) {
@@ -95,7 +95,8 @@ export function stepMetadata(
   else if ('peer' in event) {
     const peer = state.peers.get(event.peer)
     if (peer !== undefined) onPeerEvent(state, peer, event, effects)
-  } else if (event.kind === 'found') for (const candidate of event.peers) state.candidates.add(candidate, event.source)
+  } else if (event.kind === 'found')
+    for (const candidate of event.peers) state.candidates.add(candidate, event.source)
   else if (event.kind === 'unreachable') state.candidates.unreachable(event.address, event.port, nowMs)
   if (event.kind === 'tick') for (const peer of state.peers.values()) checkTimeout(state, peer)
   startTransfers(state, effects)
@@ -114,7 +115,7 @@ function onConnected(state: Metadata, info: PeerInfo, effects: MetadataEffects):
   if (!incoming) state.candidates.connected(address, port, peer)
   state.peers.set(peer, {
     info: { ...info, peerId: new Uint8Array(info.peerId) },
-    ...{ extendedHandshake: null, bits: new Uint8Array(), peerChoking: true, interested: false },
+    ...{ extendedHandshake: null, bitfield: new Uint8Array(), peerChoking: true, interested: false },
     ...{ parts: null, receivedCount: 0, next: 0, lastProgressMs: state.nowMs, notBeforeMs: 0 },
     partMs: 0,
   })
@@ -134,7 +135,8 @@ function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effe
       peer.extendedHandshake = { ...event }
       break
     case 'pex':
-      for (const candidate of event.added) state.candidates.add(candidate, 'pex', candidate.seeder, event.peer)
+      for (const candidate of event.added)
+        state.candidates.add(candidate, 'pex', candidate.seeder, event.peer)
       break
     case 'choke':
     case 'unchoke':
@@ -145,11 +147,11 @@ function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effe
       peer.interested = event.kind === 'interested'
       break
     case 'have-all':
-      peer.bits = null
+      peer.bitfield = null
       break
     case 'bitfield':
       // Copy explicitly: `slice` on a Node buffer returns a view.
-      if (event.bits.length <= bytesOfBits(MAX_PIECES)) peer.bits = new Uint8Array(event.bits)
+      if (event.bitfield.length <= bytesOfBits(MAX_PIECES)) peer.bitfield = new Uint8Array(event.bitfield)
       break
     case 'have':
       onHave(peer, event.piece)
@@ -157,20 +159,20 @@ function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effe
     case 'disconnected':
       state.peers.delete(event.peer)
       state.candidates.forgetPexStats(event.peer)
-      state.candidates.disconnected(endpointOf(peer), false, !state.known, state.nowMs)
+      state.candidates.disconnected(endpointOf(peer), false, !state.hasMetadata, state.nowMs)
   }
 }
 
 const endpointOf = ({ info }: MetadataPeer) => ({ ...info, number: info.peer })
 
 function onHave(peer: MetadataPeer, piece: number): void {
-  if (peer.bits === null || piece >= MAX_PIECES) return
-  if (piece >= peer.bits.length * 8) {
-    const larger = new Uint8Array(Math.max(2 * peer.bits.length, bytesOfBits(piece + 1)))
-    larger.set(peer.bits)
-    peer.bits = larger
+  if (peer.bitfield === null || piece >= MAX_PIECES) return
+  if (piece >= peer.bitfield.length * 8) {
+    const larger = new Uint8Array(Math.max(2 * peer.bitfield.length, bytesOfBits(piece + 1)))
+    larger.set(peer.bitfield)
+    peer.bitfield = larger
   }
-  setBit(peer.bits, piece)
+  setBit(peer.bitfield, piece)
 }
 
 const sizeOf = (peer: MetadataPeer): number => peer.extendedHandshake?.metadataBytes ?? 0
@@ -181,7 +183,7 @@ const partsOf = (peer: MetadataPeer): number => Math.ceil(sizeOf(peer) / PART_BY
  * quickly.
  */
 function startTransfers(state: Metadata, effects: MetadataEffects): void {
-  if (state.known) return
+  if (state.hasMetadata) return
   for (;;) {
     let active = 0
     let best: MetadataPeer | null = null
@@ -199,9 +201,14 @@ function startTransfers(state: Metadata, effects: MetadataEffects): void {
   }
 }
 
-function receive(state: Metadata, peer: MetadataPeer, message: MetadataMessage, effects: MetadataEffects): void {
+function receive(
+  state: Metadata,
+  peer: MetadataPeer,
+  message: MetadataMessage,
+  effects: MetadataEffects,
+): void {
   const { parts } = peer
-  if (parts === null || state.known) return
+  if (parts === null || state.hasMetadata) return
   if (message.kind !== 'data') {
     // Requests from the peer cannot be served yet.
     if (message.kind === 'reject') abandonTransfer(state, peer)
@@ -227,11 +234,15 @@ function receive(state: Metadata, peer: MetadataPeer, message: MetadataMessage, 
  * finish last is dropped, so the fastest one always completes.
  */
 function limitMemory(state: Metadata): void {
-  const sending = [...state.peers.values()].filter(({ parts, receivedCount }) => parts !== null && receivedCount > 0)
+  const sending = [...state.peers.values()].filter(
+    ({ parts, receivedCount }) => parts !== null && receivedCount > 0,
+  )
   if (sending.reduce((sum, { receivedCount }) => sum + receivedCount, 0) <= MAX_HELD_PARTS) return
   const remainingMs = (peer: MetadataPeer): number => {
     const idleMs = state.nowMs - peer.lastProgressMs
-    return idleMs >= STALLED_MS ? Number.MAX_VALUE : (partsOf(peer) - peer.receivedCount) * Math.max(1, peer.partMs)
+    return idleMs >= STALLED_MS
+      ? Number.MAX_VALUE
+      : (partsOf(peer) - peer.receivedCount) * Math.max(1, peer.partMs)
   }
   abandonTransfer(
     state,
@@ -253,7 +264,7 @@ function verifyMetadata(
     ban(state, peer, effects)
     return
   }
-  state.known = true
+  state.hasMetadata = true
   for (const other of state.peers.values()) other.parts = null
   effects.onMetadata(info)
 }
@@ -271,11 +282,12 @@ function abandonTransfer(state: Metadata, peer: MetadataPeer): void {
 }
 
 function checkTimeout(state: Metadata, peer: MetadataPeer): void {
-  if (peer.parts !== null && state.nowMs - peer.lastProgressMs >= TRANSFER_TIMEOUT_MS) abandonTransfer(state, peer)
+  if (peer.parts !== null && state.nowMs - peer.lastProgressMs >= TRANSFER_TIMEOUT_MS)
+    abandonTransfer(state, peer)
 }
 
 function dial(state: Metadata, effects: MetadataEffects): void {
-  while (!state.known && state.peers.size + state.candidates.dialing < MAX_CONNECTIONS) {
+  while (!state.hasMetadata && state.peers.size + state.candidates.dialing < MAX_CONNECTIONS) {
     const candidate = state.candidates.next(state.nowMs, false)
     if (candidate === null) return
     effects.connect(candidate)

@@ -2,10 +2,10 @@
 // completion of the torrent.
 
 import { dropUseless } from './admission.ts'
-import { clearBit, hasBit, setBit } from './state/bitfield.ts'
-import { onHashFailure, onHashSuccess } from './smart-ban.ts'
-import type { Effects } from './state/events.ts'
 import { countStartable, countWanted, reopen, updateInterest } from './picking/interest.ts'
+import { onHashFailure, onHashSuccess } from './smart-ban.ts'
+import { clearBit, hasBit, setBit } from './state/bitfield.ts'
+import type { Effects } from './state/events.ts'
 import type { Torrent } from './state/torrent.ts'
 
 export function verified(
@@ -51,7 +51,7 @@ export function updateCompletion(t: Torrent, effects: Effects): void {
     t.complete = true
     t.picker.deactivate()
     t.inFlight.releaseIfIdle()
-    effects.complete()
+    effects.onComplete()
     for (const peer of t.peers.values()) dropUseless(t, peer, effects)
   }
 }

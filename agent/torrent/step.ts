@@ -10,17 +10,18 @@ import {
   rank,
   resolveDuplicates,
 } from './admission.ts'
-import { read } from './picking/sequential.ts'
-import { ban, banCorruptSenders, chargeFloodCost, onUnrequestedBlock } from './smart-ban.ts'
 import { choke, fillSlots, rechoke } from './choker.ts'
-import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
-import { recordHint, sendAllowedFast } from './picking/fast.ts'
-import { enablePex, onPex, sendPex } from './pex.ts'
-import { addPeerPiece, applyBitfield, markSeeder, removePeerPiece, updateInterest } from './picking/interest.ts'
 import { measurePeers } from './peer-rates.ts'
-import { DEFAULT_PEER_REQQ, type Peer } from './state/peer.ts'
-import { lost, restore, updateCompletion, verified } from './pieces.ts'
-import { prioritize } from './picking/interest.ts'
+import { enablePex, onPex, sendPex } from './pex.ts'
+import { recordHint, sendAllowedFast } from './picking/fast.ts'
+import {
+  addPeerPiece,
+  applyBitfield,
+  markSeeder,
+  prioritize,
+  removePeerPiece,
+  updateInterest,
+} from './picking/interest.ts'
 import { onReject, restoreRejected, restoreRejectedIfDue } from './picking/rejects.ts'
 import {
   fillPipeline,
@@ -29,7 +30,12 @@ import {
   releaseExclusivePieces,
   releaseRequests,
 } from './picking/requests.ts'
+import { read } from './picking/sequential.ts'
 import { expire } from './picking/stalled-pieces.ts'
+import { lost, restore, updateCompletion, verified } from './pieces.ts'
+import { ban, banCorruptSenders, chargeFloodCost, onUnrequestedBlock } from './smart-ban.ts'
+import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
+import { DEFAULT_PEER_REQQ, type Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 import { request, served } from './uploads.ts'
 
@@ -263,7 +269,7 @@ function onInitialPieces(t: Torrent, peer: Peer, event: InitialPiecesEvent, effe
     return
   }
   peer.sentBitfield = true
-  if (event.kind === 'bitfield' && !applyBitfield(t, peer, event.bits)) {
+  if (event.kind === 'bitfield' && !applyBitfield(t, peer, event.bitfield)) {
     ban(t, peer, 'sent an invalid bitfield', effects)
     return
   }

@@ -39,11 +39,11 @@ async function watched(t: TestContext) {
     await Promise.all([once(looks, 'over'), looks.emit('go')])
     return events.splice(0).sort().join(' ')
   }
-  return { home: baseDir, torrents, look: scan }
+  return { baseDir, torrents, scan }
 }
 
 test('waits for growing files, unpublishes changed or deleted ones, and does not republish a removed torrent', async (t) => {
-  const { home: baseDir, torrents, look: scan } = await watched(t)
+  const { baseDir, torrents, scan } = await watched(t)
   await mkdir(join(baseDir, 'album'))
   for (const name of ['album/one', 'film', 'song', 'unfit']) await writeFile(join(baseDir, name), 'a')
   assert.equal(await scan(), '')
@@ -56,7 +56,7 @@ test('waits for growing files, unpublishes changed or deleted ones, and does not
 })
 
 test('hidden names, links and downloads are not published', async (t) => {
-  const { home: baseDir, torrents, look: scan } = await watched(t)
+  const { baseDir, torrents, scan } = await watched(t)
   const download = { infoHash: '', infoHashV2: null, name: 'film', names: {}, origin: null }
   torrents.set('a', { ...download, folder: baseDir, names: { 0: 'film (2)' } })
   torrents.set('b', { ...download, folder: join(baseDir, 'films') })
@@ -74,17 +74,17 @@ test("seeds the directory's files and never overwrites a changed file with the o
   await mkdir(publishDir)
   await writeFile(path, 'the first version')
   const first = await agent(dirA, { publishDir })
-  const { infoHash: torrent } = await until(first.link, seeding)
+  const { infoHash: torrent } = await until(first.client, seeding)
   const other = await agent(dirB)
   const magnet = `magnet:?xt=urn:btih:${torrent}&x.pe=${first.peer}`
-  await other.link.request({ command: 'add', source: { kind: 'magnet', magnet } })
-  await until(other.link, seeding)
+  await other.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
+  await until(other.client, seeding)
   await first.stop()
   await writeFile(path, 'the other version')
   // Restart without --publish-dir, so that the stale torrent is not removed.
-  const { link } = await agent(dirA)
-  await link.request({ command: 'add-peers', torrent, peers: [other.peer] }).catch(() => {})
-  const { problem } = await until(link, (row) => row.problem !== null || seeding(row))
+  const { client } = await agent(dirA)
+  await client.request({ command: 'add-peers', torrent, peers: [other.peer] }).catch(() => {})
+  const { problem } = await until(client, (row) => row.problem !== null || seeding(row))
   assert.match(problem ?? '', /files have changed since it was published/)
   assert.equal(await readFile(path, 'utf8'), 'the other version')
 })
@@ -99,26 +99,26 @@ test('hybrid torrents of an earlier version keep their info-hash until their con
   for (const name of names) {
     await writeFile(join(publishDir, name), name)
     const path = join(publishDir, name)
-    hashes.push((await old.link.request({ command: 'publish', path, version: 'hybrid' })).infoHash)
+    hashes.push((await old.client.request({ command: 'publish', path, version: 'hybrid' })).infoHash)
   }
   await old.stop()
   // Gives each record the `origin` that --publish-dir wrote in the earlier version.
   for (const [i, name] of names.entries()) {
     const [path, record] = [join(publishDir, name), join(baseDir, `data/torrents/${hashes[i]}.json`)]
     const { size, mtimeNs } = await stat(path, { bigint: true })
-    const origin = { path, look: hash('sha256', `,${size},${mtimeNs}`) }
+    const origin = { path, scan: hash('sha256', `,${size},${mtimeNs}`) }
     await writeFile(record, JSON.stringify({ ...JSON.parse(await readFile(record, 'utf8')), origin }))
   }
   await utimes(join(publishDir, 'touched'), 1, 1)
   await appendFile(join(publishDir, 'edited'), '!')
   const startedAt = Date.now()
-  const { link } = await agent(baseDir, { publishDir })
+  const { client } = await agent(baseDir, { publishDir })
   for (const name of ['touched', 'edited'])
-    await until(link, (row) => row.name === name && row.addedAt >= startedAt && seeding(row))
-  const { torrents } = await link.request({ command: 'list' })
+    await until(client, (row) => row.name === name && row.addedAt >= startedAt && seeding(row))
+  const { torrents } = await client.request({ command: 'list' })
   const [same, touched, edited] = names.map((name) => torrents.find((row) => row.name === name)!.infoHash)
   assert.deepEqual([same, touched, torrents.length], [hashes[0], hashes[1], 3])
-  assert.doesNotMatch((await link.request({ command: 'export', torrent: edited! })).magnet, /btmh/)
+  assert.doesNotMatch((await client.request({ command: 'export', torrent: edited! })).magnet, /btmh/)
 })
 
 test('rejects a publish directory that contains the data or download directory', async (t) => {

@@ -21,8 +21,8 @@ test('every valid file and link is added, and existing files keep their content'
     'c.magnet': `junk\n${magnet('c')}`,
   }
   for (const [name, content] of Object.entries(files)) await writeFile(join(watchDir, name), content)
-  const { link, stop } = await agent(baseDir, { watchDir })
-  for (const name of ['a', 'b', 'c']) await until(link, (row) => row.name === name)
+  const { client, stop } = await agent(baseDir, { watchDir })
+  for (const name of ['a', 'b', 'c']) await until(client, (row) => row.name === name)
   await stop()
   const names = ['0.torrent', 'a.torrent.2.added', 'a.torrent.added', 'b.MAGNET.added', 'c.magnet']
   assert.deepEqual((await readdir(watchDir)).sort(), names)

@@ -16,14 +16,20 @@ import {
 import type { PeerTransport, TransportListener } from '../peer/transport/transport.ts'
 import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import type { Failures } from './failures.ts'
-import { FileError, Reader, type ReaderOptions, type ServerError } from './reader.ts'
 import { fileRangesOf } from './ranges.ts'
+import { FileError, Reader, type ReaderOptions, type ServerError } from './reader.ts'
 
 /** Maximum number of queued block requests, about 16 MiB. */
 const MAX_QUEUED_REQUESTS = 1000
 const KEEP_ALIVE = Buffer.alloc(4)
 const IGNORED: PeerMessages = {
-  ...{ onShortMessage: () => {}, onLongMessage: () => {}, onBlockStart: () => {}, onBlockData: () => true, onBlockEnd: () => {} },
+  ...{
+    onShortMessage: () => {},
+    onLongMessage: () => {},
+    onBlockStart: () => {},
+    onBlockData: () => true,
+    onBlockEnd: () => {},
+  },
 }
 
 /** The host of a URL without brackets, as peer addresses are written. */
@@ -44,7 +50,7 @@ export class WebSeed implements PeerTransport {
   readonly incoming = true
   readonly encrypted: boolean
   readonly bufferedBytes = 0
-  listener: TransportListener = { onData: () => {}, closed: () => {} }
+  listener: TransportListener = { onData: () => {}, onClose: () => {} }
   /** The error that ended the session. Null if it is still open or the torrent closed it. */
   failure: ServerError | null = null
   /** Called once when the session closes. */
@@ -100,9 +106,9 @@ export class WebSeed implements PeerTransport {
 
   send(): void {}
 
-  write(bytes: Uint8Array, taken?: () => void): void {
+  write(bytes: Uint8Array, onWritten?: () => void): void {
     this.decoder.feed(bytes, 0, bytes.length)
-    if (taken !== undefined) queueMicrotask(taken)
+    if (onWritten !== undefined) queueMicrotask(onWritten)
   }
 
   private onMessage(kind: number, piece: number, begin: number, length: number): void {
@@ -113,7 +119,9 @@ export class WebSeed implements PeerTransport {
       // Defer, so that the other requests from this event loop iteration are queued first.
       setImmediate(() => void this.fetchAll())
     } else if (kind === MESSAGE.cancel) {
-      const block = this.requests.find((request) => request.piece === piece && request.begin === begin && !request.canceled)
+      const block = this.requests.find(
+        (request) => request.piece === piece && request.begin === begin && !request.canceled,
+      )
       if (block !== undefined) block.canceled = true
     }
   }
@@ -132,7 +140,7 @@ export class WebSeed implements PeerTransport {
     this.closed = true
     this.reader.close()
     this.resume()
-    this.listener.closed(this.failure?.message ?? 'closed')
+    this.listener.onClose(this.failure?.message ?? 'closed')
     this.ended()
   }
 

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { type Content, makeContent } from '@skep/testing/harness/torrent.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { type Client, LIBTORRENT } from '../clients/drivers/programs.ts'
-import { type Scene, type Shared, TRACKER } from './fixture.ts'
+import { type Fixture, type SharedTorrent, TRACKER } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
 const BYTES = 32 << 20
@@ -21,24 +21,29 @@ const magnetOf = ({ infoHash, name }: Content): string =>
 const seconds = (startMs: number): string => `${((performance.now() - startMs) / 1000).toFixed(1)} s`
 
 /** The client seeds and the agent downloads. Returns the elapsed time as text. */
-async function from(scene: Scene, client: Client, shared: Shared, source: string): Promise<string> {
-  scene.client(client, OTHER, shared.torrent, shared.folder, true)
-  await scene.seeded(shared.infoHash)
-  const agent = await scene.agent('leecher', AGENT)
+async function from(
+  fixture: Fixture,
+  client: Client,
+  shared: SharedTorrent,
+  source: string,
+): Promise<string> {
+  fixture.client(client, OTHER, shared.torrent, shared.folder, true)
+  await fixture.waitForSeeder(shared.infoHash)
+  const agent = await fixture.agent('leecher', AGENT)
   const startMs = performance.now()
-  await agent.remote.addSource(source)
-  await scene.downloaded(agent, shared)
+  await agent.client.addSource(source)
+  await fixture.waitForDownload(agent, shared)
   return seconds(startMs)
 }
 
 /** The agent seeds and the client downloads. Returns the elapsed time as text. */
-async function to(scene: Scene, client: Client, shared: Shared, source: string): Promise<string> {
-  const agent = await scene.agent('seeder', AGENT, { downloads: shared.folder })
-  await agent.remote.add(shared.torrent)
-  await scene.seeded(shared.infoHash)
+async function to(fixture: Fixture, client: Client, shared: SharedTorrent, source: string): Promise<string> {
+  const agent = await fixture.agent('seeder', AGENT, { downloads: shared.folder })
+  await agent.client.add(shared.torrent)
+  await fixture.waitForSeeder(shared.infoHash)
   const startMs = performance.now()
-  const content = join(scene.folder, 'arrives')
-  await scene.arrived(content, shared, scene.client(client, OTHER, source, content, false))
+  const content = join(fixture.folder, 'arrives')
+  await fixture.waitForFile(content, shared, fixture.client(client, OTHER, source, content, false))
   return seconds(startMs)
 }
 
@@ -50,9 +55,9 @@ const clientScenarios = (client: Client): Scenario[] =>
       return {
         name: `${by === 'magnet' ? 'magnet ' : ''}${direction} ${client.name}`,
         ...(quick && { quick }),
-        async play(scene) {
-          const shared = await scene.share('content', BYTES)
-          return play(scene, client, shared, by === 'magnet' ? magnetOf(shared) : shared.torrent)
+        async run(fixture) {
+          const shared = await fixture.share('content', BYTES)
+          return play(fixture, client, shared, by === 'magnet' ? magnetOf(shared) : shared.torrent)
         },
       }
     }),
@@ -62,13 +67,13 @@ type CreatedTorrent = { readonly infoHash: string; readonly magnet: string }
 
 /** Creates the torrent with libtorrent, so that the agent is tested on metainfo that it did not write. */
 async function createWithLibtorrent(
-  scene: Scene,
+  fixture: Fixture,
   version: string,
-): Promise<Shared & { readonly magnet: string }> {
-  const [name, folder] = ['content', join(scene.folder, 'whole')]
+): Promise<SharedTorrent & { readonly magnet: string }> {
+  const [name, folder] = ['content', join(fixture.folder, 'whole')]
   mkdirSync(folder)
-  const content = await makeContent(join(folder, name), name, BYTES, scene.seed)
-  const torrent = join(scene.folder, 'content.torrent')
+  const content = await makeContent(join(folder, name), name, BYTES, fixture.seed)
+  const torrent = join(fixture.folder, 'content.torrent')
   const script = join(import.meta.dirname, 'libtorrent-peer.py')
   const done = spawnSync('python3', [script, 'make', version, join(folder, name), torrent, TRACKER], {
     encoding: 'utf8',
@@ -84,29 +89,29 @@ const versionScenarios = (version: 'v2' | 'hybrid'): Scenario[] =>
     {
       name: `${version} ${by} from libtorrent`,
       libtorrent: true as const,
-      async play(scene: Scene) {
-        const shared = await createWithLibtorrent(scene, version)
-        scene.libtorrent(OTHER, { folder: shared.folder, sources: [shared.torrent] })
-        await scene.seeded(shared.infoHash)
-        const agent = await scene.agent('leecher', AGENT)
+      async run(fixture: Fixture) {
+        const shared = await createWithLibtorrent(fixture, version)
+        fixture.libtorrent(OTHER, { folder: shared.folder, sources: [shared.torrent] })
+        await fixture.waitForSeeder(shared.infoHash)
+        const agent = await fixture.agent('leecher', AGENT)
         const startMs = performance.now()
-        await agent.remote.addSource(by === 'magnet' ? shared.magnet : shared.torrent)
-        await scene.downloaded(agent, shared)
+        await agent.client.addSource(by === 'magnet' ? shared.magnet : shared.torrent)
+        await fixture.waitForDownload(agent, shared)
         return seconds(startMs)
       },
     },
     {
       name: `${version} ${by} to libtorrent`,
       libtorrent: true as const,
-      async play(scene: Scene) {
-        const shared = await createWithLibtorrent(scene, version)
-        const agent = await scene.agent('seeder', AGENT, { downloads: shared.folder })
-        await agent.remote.add(shared.torrent)
-        await scene.seeded(shared.infoHash)
+      async run(fixture: Fixture) {
+        const shared = await createWithLibtorrent(fixture, version)
+        const agent = await fixture.agent('seeder', AGENT, { downloads: shared.folder })
+        await agent.client.add(shared.torrent)
+        await fixture.waitForSeeder(shared.infoHash)
         const startMs = performance.now()
-        const folder = join(scene.folder, 'arrives')
+        const folder = join(fixture.folder, 'arrives')
         const sources = [by === 'magnet' ? shared.magnet : shared.torrent]
-        await scene.arrived(folder, shared, scene.libtorrent(OTHER, { folder, sources }))
+        await fixture.waitForFile(folder, shared, fixture.libtorrent(OTHER, { folder, sources }))
         return seconds(startMs)
       },
     },

@@ -20,19 +20,19 @@ export async function runAgentCommand<T>(agent: Agent, ...args: readonly string[
   return (stdout.trim() === '' ? null : JSON.parse(stdout)) as T
 }
 
-const controlled: Scenario = {
+const controlScenario: Scenario = {
   name: 'two agents, one controller',
   quick: true,
-  async play(scene) {
-    const { name, sha256, folder } = await scene.share('content', BYTES)
-    const more = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER]
+  async run(fixture) {
+    const { name, sha256, folder } = await fixture.share('content', BYTES)
+    const extraFlags = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER]
     const [there, here] = [
-      await scene.agent('there', 0, { downloads: folder, more }),
-      await scene.agent('here', 1, { more }),
+      await fixture.agent('there', 0, { downloads: folder, extraFlags }),
+      await fixture.agent('here', 1, { extraFlags }),
     ]
     const published = await runAgentCommand<Published>(there, 'publish', join(folder, name))
     if (!existsSync(published.torrent)) throw new Error(`no torrent at ${published.torrent}`)
-    await scene.seeded(Uint8Array.fromHex(published.infoHash))
+    await fixture.waitForSeeder(Uint8Array.fromHex(published.infoHash))
     await runAgentCommand(here, 'add', published.magnet)
     const row = await until('the download completes', DOWNLOAD_MS, async () =>
       (await runAgentCommand<TorrentRow[]>(here, 'list')).find(
@@ -55,4 +55,4 @@ const controlled: Scenario = {
   },
 }
 
-export const CONTROL_SCENARIOS: readonly Scenario[] = [controlled]
+export const CONTROL_SCENARIOS: readonly Scenario[] = [controlScenario]

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { startProgram } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
-import { type Scene, type Shared, TRACKER } from './fixture.ts'
+import { type Fixture, type SharedTorrent, TRACKER } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
 const BYTES = 8 << 20
@@ -19,7 +19,7 @@ const READY_MS = 10_000
 const LISTEN_MS = 15_000
 
 /** Returns a private torrent (BEP 27) for the same content. It has a different info hash. */
-function asPrivate(shared: Shared): Shared {
+function asPrivate(shared: SharedTorrent): SharedTorrent {
   const info = { ...shared.info, private: 1 }
   const torrent = `${shared.torrent}-private`
   writeFileSync(torrent, encode({ announce: TRACKER, info }))
@@ -40,27 +40,27 @@ type CaptureCounts = {
 
 const privateTorrent: Scenario = {
   name: 'private',
-  async play(scene) {
-    const open = await scene.share('open', BYTES)
-    const closed = asPrivate(await scene.share('closed', BYTES))
+  async run(fixture) {
+    const open = await fixture.share('open', BYTES)
+    const closed = asPrivate(await fixture.share('closed', BYTES))
     const hashes = [open, closed].map(({ infoHash }) => Buffer.from(infoHash).toString('hex'))
-    const capture = [...scene.hosts[0]!.enter, 'python3', join(import.meta.dirname, 'capture.py'), 'eth0']
-    const sniffer = scene.keep(startProgram([...capture, ...hashes], { log: join(scene.folder, 'ear') }))
+    const capture = [...fixture.hosts[0]!.enter, 'python3', join(import.meta.dirname, 'capture.py'), 'eth0']
+    const sniffer = fixture.track(startProgram([...capture, ...hashes], { log: join(fixture.folder, 'ear') }))
     await until('packets are captured', READY_MS, () => readFileSync(sniffer.log, 'utf8').includes('ready'))
-    const discoveryArgs = ['--dht', 'on', '--lsd', 'on', '--share-dir', scene.folder]
+    const discoveryArgs = ['--dht', 'on', '--lsd', 'on', '--share-dir', fixture.folder]
     const agents = [
-      await scene.agent('seeder', 0, {
-        more: [...discoveryArgs, '--dht-bootstrap', `${scene.hosts[1]!.address4}:7001`],
+      await fixture.agent('seeder', 0, {
+        extraFlags: [...discoveryArgs, '--dht-bootstrap', `${fixture.hosts[1]!.address4}:7001`],
       }),
-      await scene.agent('leecher', 1, {
-        more: [...discoveryArgs, '--dht-bootstrap', `${scene.hosts[0]!.address4}:7001`],
+      await fixture.agent('leecher', 1, {
+        extraFlags: [...discoveryArgs, '--dht-bootstrap', `${fixture.hosts[0]!.address4}:7001`],
       }),
     ]
     for (const shared of [open, closed]) {
-      await agents[0]!.remote.add(shared.torrent, shared.folder)
-      await scene.seeded(shared.infoHash)
-      await agents[1]!.remote.add(shared.torrent)
-      await scene.downloaded(agents[1]!, shared)
+      await agents[0]!.client.add(shared.torrent, shared.folder)
+      await fixture.waitForSeeder(shared.infoHash)
+      await agents[1]!.client.add(shared.torrent)
+      await fixture.waitForDownload(agents[1]!, shared)
     }
     await new Promise((done) => setTimeout(done, LISTEN_MS))
     await sniffer.stop()
@@ -80,19 +80,19 @@ const privateTorrent: Scenario = {
 const dhtOnly: Scenario = {
   name: 'dht only',
   libtorrent: true,
-  async play(scene) {
-    const shared = await scene.share('content', BYTES, [UNREACHABLE_TRACKER])
-    const node = `${scene.hosts[2]!.address4}:7001`
+  async run(fixture) {
+    const shared = await fixture.share('content', BYTES, [UNREACHABLE_TRACKER])
+    const node = `${fixture.hosts[2]!.address4}:7001`
     const settings = { enable_dht: true, dht_bootstrap_nodes: '', dht_restrict_routing_ips: false }
     // A DHT node that does not have the torrent. It is the only node that both agents know.
-    scene.libtorrent(2, { folder: scene.folder, settings })
-    const more = ['--dht', 'fallback', '--lsd', 'off', '--dht-bootstrap', node]
-    const seeder = await scene.agent('seeder', 0, { downloads: shared.folder, more })
-    const leecher = await scene.agent('leecher', 1, { more })
+    fixture.libtorrent(2, { folder: fixture.folder, settings })
+    const extraFlags = ['--dht', 'fallback', '--lsd', 'off', '--dht-bootstrap', node]
+    const seeder = await fixture.agent('seeder', 0, { downloads: shared.folder, extraFlags })
+    const leecher = await fixture.agent('leecher', 1, { extraFlags })
     const startMs = performance.now()
-    await seeder.remote.add(shared.torrent)
-    await leecher.remote.add(shared.torrent)
-    await scene.downloaded(leecher, shared)
+    await seeder.client.add(shared.torrent)
+    await leecher.client.add(shared.torrent)
+    await fixture.waitForDownload(leecher, shared)
     return `${((performance.now() - startMs) / 1000).toFixed(1)} s`
   },
 }
@@ -100,19 +100,19 @@ const dhtOnly: Scenario = {
 const lsdOnly: Scenario = {
   name: 'lsd only',
   libtorrent: true,
-  async play(scene: Scene) {
-    const shared = await scene.share('content', BYTES, [UNREACHABLE_TRACKER])
-    const more = ['--dht', 'off', '--lsd', 'on']
-    const seeder = await scene.agent('seeder', 0, { downloads: shared.folder, more })
-    const leecher = await scene.agent('leecher', 1, { more })
+  async run(fixture: Fixture) {
+    const shared = await fixture.share('content', BYTES, [UNREACHABLE_TRACKER])
+    const extraFlags = ['--dht', 'off', '--lsd', 'on']
+    const seeder = await fixture.agent('seeder', 0, { downloads: shared.folder, extraFlags })
+    const leecher = await fixture.agent('leecher', 1, { extraFlags })
     const startMs = performance.now()
-    await seeder.remote.add(shared.torrent)
-    await leecher.remote.add(shared.torrent)
-    await scene.downloaded(leecher, shared)
+    await seeder.client.add(shared.torrent)
+    await leecher.client.add(shared.torrent)
+    await fixture.waitForDownload(leecher, shared)
     const ours = ((performance.now() - startMs) / 1000).toFixed(1)
-    const folder = join(scene.folder, 'arrives')
+    const folder = join(fixture.folder, 'arrives')
     const options = { folder, sources: [shared.torrent], settings: { enable_lsd: true } }
-    await scene.arrived(folder, shared, scene.libtorrent(2, options))
+    await fixture.waitForFile(folder, shared, fixture.libtorrent(2, options))
     return `${ours} s; libtorrent completed ${((performance.now() - startMs) / 1000).toFixed(1)} s after its start`
   },
 }

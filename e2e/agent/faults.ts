@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { rowOf, UDP_PORT } from './fixture.ts'
+import { torrentStatus, UDP_PORT } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
 const BYTES = 64 << 20
@@ -24,27 +24,31 @@ const MAX_RATE_DROP = 0.15
 const killed: Scenario = {
   name: 'kill -9 and resume',
   quick: true,
-  async play(scene) {
-    const shared = await scene.share('content', BYTES)
-    const seeder = await scene.agent('seeder', 0, { downloads: shared.folder })
-    await seeder.remote.add(shared.torrent)
-    await scene.seeded(shared.infoHash)
+  async run(fixture) {
+    const shared = await fixture.share('content', BYTES)
+    const seeder = await fixture.agent('seeder', 0, { downloads: shared.folder })
+    await seeder.client.add(shared.torrent)
+    await fixture.waitForSeeder(shared.infoHash)
     const limited = ['--dht', 'off', '--lsd', 'off', '--max-down', String(2 * RATE)]
-    const first = await scene.agent('leecher', 1, { more: limited })
-    await first.remote.add(shared.torrent)
+    const first = await fixture.agent('leecher', 1, { extraFlags: limited })
+    await first.client.add(shared.torrent)
     const half = await until('half of the torrent is downloaded', PROGRESS_TIMEOUT_MS, async () => {
-      const { progress } = await rowOf(first)
+      const { progress } = await torrentStatus(first)
       return progress > 0.4 ? progress : undefined
     })
     first.program.kill('SIGKILL')
     await first.program.stop()
-    const again = await scene.agent('leecher', 1)
-    await scene.downloaded(again, shared)
+    const again = await fixture.agent('leecher', 1)
+    await fixture.waitForDownload(again, shared)
     // The seeder's statistics lag slightly, so poll them.
-    const duplicateBytes = await until('the seeder has counted all uploaded bytes', PROGRESS_TIMEOUT_MS, async () => {
-      const { uploadedBytes, peers } = await rowOf(seeder)
-      return uploadedBytes >= BYTES && peers === 0 ? uploadedBytes - BYTES : undefined
-    })
+    const duplicateBytes = await until(
+      'the seeder has counted all uploaded bytes',
+      PROGRESS_TIMEOUT_MS,
+      async () => {
+        const { uploadedBytes, peers } = await torrentStatus(seeder)
+        return uploadedBytes >= BYTES && peers === 0 ? uploadedBytes - BYTES : undefined
+      },
+    )
     const summary = `killed at ${(100 * half).toFixed(0)} %, ${(duplicateBytes / 1e6).toFixed(1)} of ${BYTES / 1e6} MB sent twice`
     if (duplicateBytes > MAX_DUPLICATE_FRACTION * BYTES + IN_FLIGHT_BYTES) throw new Error(summary)
     return summary
@@ -53,24 +57,24 @@ const killed: Scenario = {
 
 const leaderKilled: Scenario = {
   name: "the cluster's leader killed",
-  async play(scene) {
-    const folder = join(scene.folder, 'cluster')
+  async run(fixture) {
+    const folder = join(fixture.folder, 'cluster')
     mkdirSync(folder)
-    const replicas = new Replicas(folder, scene.hosts.slice(2, 2 + REPLICAS), false, ['--interval', '1m'])
+    const replicas = new Replicas(folder, fixture.hosts.slice(2, 2 + REPLICAS), false, ['--interval', '1m'])
     try {
       replicas.begin(REPLICAS)
       await replicas.waitUntilServing(BOOTSTRAP_MS)
       const leader = (await replicas.leader())!
       const others = replicas.all.filter((one) => one !== leader)
-      const urls = [leader, ...others].map(({ seat }) => `udp://${seat.address}:${UDP_PORT}/announce`)
-      const shared = await scene.share('content', 2 * BYTES, urls as [string, ...string[]])
-      const seeder = await scene.agent('seeder', 0, { downloads: shared.folder })
-      await seeder.remote.add(shared.torrent)
-      await scene.seeded(shared.infoHash, leader.seat.address)
-      const more = ['--dht', 'off', '--lsd', 'off', '--max-down', String(RATE)]
-      const leecher = await scene.agent('leecher', 1, { more })
-      await leecher.remote.add(shared.torrent)
-      const arrived = async (): Promise<number> => (await rowOf(leecher)).downloadedBytes
+      const urls = [leader, ...others].map(({ slot }) => `udp://${slot.address}:${UDP_PORT}/announce`)
+      const shared = await fixture.share('content', 2 * BYTES, urls as [string, ...string[]])
+      const seeder = await fixture.agent('seeder', 0, { downloads: shared.folder })
+      await seeder.client.add(shared.torrent)
+      await fixture.waitForSeeder(shared.infoHash, leader.slot.address)
+      const extraFlags = ['--dht', 'off', '--lsd', 'off', '--max-down', String(RATE)]
+      const leecher = await fixture.agent('leecher', 1, { extraFlags })
+      await leecher.client.add(shared.torrent)
+      const arrived = async (): Promise<number> => (await torrentStatus(leecher)).downloadedBytes
       const reach = (part: number): Promise<true> =>
         until(
           `${100 * part} % is downloaded`,
@@ -86,15 +90,11 @@ const leaderKilled: Scenario = {
       const before = await timed(0.4)
       await replicas.kill(leader)
       const after = await timed(0.8)
-      await scene.downloaded(leecher, shared)
-      await until(
-        'a surviving replica counts the completed download',
-        PROGRESS_TIMEOUT_MS,
-        async () => {
-          const counts = await scrape(others[0]!.seat.address, UDP_PORT, shared.infoHash)
-          return counts?.seeders === 2
-        },
-      )
+      await fixture.waitForDownload(leecher, shared)
+      await until('a surviving replica counts the completed download', PROGRESS_TIMEOUT_MS, async () => {
+        const counts = await scrape(others[0]!.slot.address, UDP_PORT, shared.infoHash)
+        return counts?.seeders === 2
+      })
       const summary = `${(before / 1e3).toFixed(2)} MB/s before the kill, ${(after / 1e3).toFixed(2)} after; the surviving replicas count two seeders`
       if (after < before * (1 - MAX_RATE_DROP)) throw new Error(summary)
       return summary

@@ -16,14 +16,14 @@ const LINUX = { skip: process.platform !== 'linux' && 'linux: the test runs only
 /** Runs the fixture's agent as a process with at most 1,024 descriptors. Returns its process ID. */
 async function startProcess(f: Fixture): Promise<number> {
   await f.stop()
-  const { program, remote, dataDir, controlPort } = await startAgent({
+  const { program, client, dataDir, controlPort } = await startAgent({
     home: f.baseDir,
-    before: ['sh', '-c', 'ulimit -n 1024 && exec "$@"', 'sh'],
+    commandPrefix: ['sh', '-c', 'ulimit -n 1024 && exec "$@"', 'sh'],
     flags: { 'download-dir': f.downloads, 'share-dir': f.shared },
   })
-  remote.close()
+  client.close()
   f.stop = program.stop
-  f.link = await AgentClient.open(
+  f.client = await AgentClient.open(
     `127.0.0.1:${controlPort}`,
     fs.readFileSync(join(dataDir, 'control-token'), 'utf8').trim(),
   )
@@ -47,8 +47,8 @@ test(
       assert.equal((await f.run('verify', torrent)).state, 'seeding')
       const peer = await Fixture.start(t)
       await peer.add(torrent)
-      const peers = [`127.0.0.1:${(await f.link.request({ command: 'list' })).agent.listenPort}`]
-      await peer.link.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
+      const peers = [`127.0.0.1:${(await f.client.request({ command: 'list' })).agent.listenPort}`]
+      await peer.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
       await peer.until(torrent, 'seeding')
       await f.move(torrent, f.shared)
       f.assertFiles(filesOf(torrent), f.shared)
@@ -85,9 +85,9 @@ test('ownership passes to a new torrent that is still checking', async (t) => {
   const source = { kind: 'torrent', torrent: second.bytes.toString('base64') } as const
   await f.download(first, { folder: f.path('album') })
   await f.run('pause', first)
-  await f.link.request({ command: 'add', source })
+  await f.client.request({ command: 'add', source })
   // State updates are too far apart to catch the start of the check.
-  while ((await f.link.request({ command: 'list' })).torrents.some(({ progress }) => progress === 0));
+  while ((await f.client.request({ command: 'list' })).torrents.some(({ progress }) => progress === 0));
   await f.removeData(first)
   await f.assertComplete(second)
   await f.removeData(second)

@@ -4,7 +4,7 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { startAgent } from '@skep/testing/harness/agent.ts'
-import type { Remote } from '@skep/testing/harness/agent-client.ts'
+import type { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { type Host, HUB_4 } from '@skep/testing/harness/network.ts'
 import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
@@ -23,13 +23,13 @@ const PORT = 7001
 const CONTROL_PORT = 5550
 
 /** A generated file, the path of its .torrent file, and the folder that holds the complete file. */
-export type Shared = Content & { readonly torrent: string; readonly folder: string }
+export type SharedTorrent = Content & { readonly torrent: string; readonly folder: string }
 
 export type Agent = {
   readonly name: string
   readonly host: Host
   readonly program: Program
-  readonly remote: Remote
+  readonly client: AgentClient
   readonly dataDir: string
   readonly downloads: string
   /** Control endpoint, as `ADDRESS:PORT`. */
@@ -40,10 +40,10 @@ export type Agent = {
 type AgentOptions = {
   /** The agent's download directory. It may already hold content to seed. */
   readonly downloads?: string
-  readonly more?: readonly string[]
+  readonly extraFlags?: readonly string[]
 }
 
-export class Scene {
+export class Fixture {
   readonly folder: string
   readonly hosts: readonly Host[]
   private readonly programs: Program[] = []
@@ -58,7 +58,7 @@ export class Scene {
   }
 
   /** Registers a process to be stopped when the scenario ends. */
-  keep(program: Program): Program {
+  track(program: Program): Program {
     this.programs.push(program)
     return program
   }
@@ -67,7 +67,7 @@ export class Scene {
     name: string,
     bytes: number,
     tiers: readonly [string, ...string[]] = [TRACKER],
-  ): Promise<Shared> {
+  ): Promise<SharedTorrent> {
     const folder = join(this.folder, `${name}-whole`)
     mkdirSync(folder)
     const content = await makeContent(join(folder, name), name, bytes, this.seed + this.programs.length)
@@ -79,9 +79,9 @@ export class Scene {
   /** Starts an agent on the host with index `number`. Reusing a name reuses that agent's directories. */
   async agent(name: string, number: number, options: AgentOptions = {}): Promise<Agent> {
     const host = this.hosts[number]!
-    const { program, remote, dataDir, downloads } = await startAgent({
+    const { program, client, dataDir, downloads } = await startAgent({
       home: join(this.folder, name),
-      before: host.enter,
+      commandPrefix: host.enter,
       flags: {
         name,
         'download-dir': options.downloads ?? join(this.folder, name, 'downloads'),
@@ -92,11 +92,11 @@ export class Scene {
         dht: undefined,
         lsd: undefined,
       },
-      more: options.more ?? ['--dht', 'off', '--lsd', 'off'],
+      extraFlags: options.extraFlags ?? ['--dht', 'off', '--lsd', 'off'],
     })
-    this.keep(program)
+    this.track(program)
     const control = `${host.address4}:${CONTROL_PORT}`
-    return { name, host, program, remote, dataDir, downloads, control, peer: `${host.address4}:${PORT}` }
+    return { name, host, program, client, dataDir, downloads, control, peer: `${host.address4}:${PORT}` }
   }
 
   /**
@@ -109,27 +109,27 @@ export class Scene {
     const task = { host: this.hosts[number]!, torrent: source, content, home, port: PORT, seeding }
     const env = { ...process.env, HOME: home, TERM: 'xterm' }
     const command = [...task.host.enter, ...client.command(task)]
-    return this.keep(startProgram(command, { log: `${home}.log`, env }))
+    return this.track(startProgram(command, { log: `${home}.log`, env }))
   }
 
   /** Starts libtorrent with custom settings. It writes its alerts to its log file. */
-  libtorrent(number: number, wish: LibtorrentOptions): Program {
+  libtorrent(number: number, request: LibtorrentOptions): Program {
     const host = this.hosts[number]!
     const script = join(import.meta.dirname, 'libtorrent-peer.py')
-    mkdirSync(wish.folder, { recursive: true })
+    mkdirSync(request.folder, { recursive: true })
     const command = [
       ...host.enter,
       'python3',
       '-u',
       script,
-      JSON.stringify({ listen: `${host.address4}:${PORT}`, ...wish }),
+      JSON.stringify({ listen: `${host.address4}:${PORT}`, ...request }),
     ]
     const env = { ...process.env, PYTHONPATH: process.env[LIBTORRENT] }
-    return this.keep(startProgram(command, { log: join(this.folder, `libtorrent-${number}.log`), env }))
+    return this.track(startProgram(command, { log: join(this.folder, `libtorrent-${number}.log`), env }))
   }
 
   /** Waits until the tracker reports a seeder for the 20-byte `infoHash`. */
-  seeded(infoHash: Uint8Array, address = HUB_4): Promise<true> {
+  waitForSeeder(infoHash: Uint8Array, address = HUB_4): Promise<true> {
     return until('a seeder is announced', SEED_MS, async () => {
       const counts = await scrape(address, UDP_PORT, infoHash)
       return counts !== undefined && counts.seeders > 0
@@ -137,12 +137,12 @@ export class Scene {
   }
 
   /** Waits until the agent reports that it is seeding, then verifies the file's contents. */
-  async downloaded(agent: Agent, { infoHash, name, ...content }: Content): Promise<void> {
+  async waitForDownload(agent: Agent, { infoHash, name, ...content }: Content): Promise<void> {
     const hash = Buffer.from(infoHash).toString('hex')
     await until(
       `${agent.name} completes the download`,
       DOWNLOAD_MS,
-      async () => (await rowOf(agent, hash)).state === 'seeding',
+      async () => (await torrentStatus(agent, hash)).state === 'seeding',
     )
     if ((await hasContent(join(agent.downloads, name), { infoHash, name, ...content })) !== true)
       throw new Error(`${agent.name} reports a complete download, but the file differs`)
@@ -152,7 +152,7 @@ export class Scene {
    * Waits until the complete, correct file is in `folder`. Some clients exit on completion, which is not an
    * error.
    */
-  arrived(folder: string, content: Content, program: Program): Promise<true> {
+  waitForFile(folder: string, content: Content, program: Program): Promise<true> {
     const path = join(folder, content.name)
     return until(`${content.name} is downloaded`, DOWNLOAD_MS, async () => {
       const end = program.ended()
@@ -163,7 +163,7 @@ export class Scene {
   }
 
   /** Returns the log tails of all started processes, for failure reports. */
-  lastWords(): string {
+  logTails(): string {
     const logs = [...new Set(this.programs.map(({ log }) => log))]
     return logs.map((log) => `--- ${log}\n${logTail(log, 12)}`).join('\n')
   }
@@ -183,8 +183,8 @@ export type LibtorrentOptions = {
   readonly node?: string
 }
 
-export async function rowOf(agent: Agent, infoHash?: string): Promise<TorrentRow> {
-  const { torrents } = await agent.remote.list()
+export async function torrentStatus(agent: Agent, infoHash?: string): Promise<TorrentRow> {
+  const { torrents } = await agent.client.list()
   const row = torrents.find((one) => infoHash === undefined || one.infoHash === infoHash)
   if (row === undefined) throw new Error(`${agent.name} has no such torrent`)
   if (row.state === 'failed') throw new Error(`${agent.name}: ${row.problem}`)

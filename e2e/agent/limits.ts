@@ -4,7 +4,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '@skep/testing/harness/wait.ts'
-import { type Agent, rowOf } from './fixture.ts'
+import { type Agent, torrentStatus } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
 const BYTES = 256 << 20
@@ -21,18 +21,18 @@ async function rate(count: () => Promise<number>): Promise<number> {
   return ((await count()) - before) / ((performance.now() - from) / 1000)
 }
 
-const sent = async (agent: Agent): Promise<number> => (await rowOf(agent)).uploadedBytes
-const arrived = async (agent: Agent): Promise<number> => (await rowOf(agent)).downloadedBytes
+const sent = async (agent: Agent): Promise<number> => (await torrentStatus(agent)).uploadedBytes
+const arrived = async (agent: Agent): Promise<number> => (await torrentStatus(agent)).downloadedBytes
 
 const limits: Scenario = {
   name: 'limits',
-  async play(scene) {
-    const shared = await scene.share('content', BYTES)
-    const seeder = await scene.agent('seeder', 0, { downloads: shared.folder })
-    const leecher = await scene.agent('leecher', 1)
-    const torrent = await seeder.remote.add(shared.torrent)
+  async run(fixture) {
+    const shared = await fixture.share('content', BYTES)
+    const seeder = await fixture.agent('seeder', 0, { downloads: shared.folder })
+    const leecher = await fixture.agent('leecher', 1)
+    const torrent = await seeder.client.add(shared.torrent)
     const torrents = [torrent]
-    await scene.seeded(shared.infoHash)
+    await fixture.waitForSeeder(shared.infoHash)
     const cases: readonly [
       string,
       number,
@@ -42,25 +42,30 @@ const limits: Scenario = {
       [
         'agent down',
         3_000_000,
-        (down) => leecher.remote.ask({ command: 'settings', down }),
+        (down) => leecher.client.request({ command: 'settings', down }),
         () => sent(seeder),
       ],
-      ['agent up', 5_000_000, (up) => seeder.remote.ask({ command: 'settings', up }), () => arrived(leecher)],
+      [
+        'agent up',
+        5_000_000,
+        (up) => seeder.client.request({ command: 'settings', up }),
+        () => arrived(leecher),
+      ],
       [
         'torrent down',
         2_000_000,
-        (down) => leecher.remote.ask({ command: 'limit', torrents, down }),
+        (down) => leecher.client.request({ command: 'limit', torrents, down }),
         () => sent(seeder),
       ],
       [
         'torrent up',
         4_000_000,
-        (up) => seeder.remote.ask({ command: 'limit', torrents, up }),
+        (up) => seeder.client.request({ command: 'limit', torrents, up }),
         () => arrived(leecher),
       ],
     ]
-    await leecher.remote.ask({ command: 'settings', down: cases[0]![1] })
-    await leecher.remote.add(shared.torrent)
+    await leecher.client.request({ command: 'settings', down: cases[0]![1] })
+    await leecher.client.add(shared.torrent)
     await until('data flows', FLOW_MS, async () => (await arrived(leecher)) > 0)
     const results: string[] = []
     const wrong: string[] = []
@@ -75,12 +80,13 @@ const limits: Scenario = {
       await next?.[2](next[1])
       await limit(null)
     }
-    await leecher.remote.ask({ command: 'pause', torrents })
+    await leecher.client.request({ command: 'pause', torrents })
     const still = await arrived(leecher)
     await sleep(1000)
     const more = (await arrived(leecher)) - still
     results.push(`${more} bytes were transferred in the second after a pause`)
-    if (more > 0 || wrong.length > 0) throw new Error(`measured rates do not match the limits: ${results.join(', ')}`)
+    if (more > 0 || wrong.length > 0)
+      throw new Error(`measured rates do not match the limits: ${results.join(', ')}`)
     return results.join(', ')
   },
 }

@@ -21,18 +21,18 @@ export function setUp(t: TestContext) {
     rmSync(folder, { recursive: true, force: true })
   })
   /** Starts an agent. It contacts a loopback tracker only if `--tracker` lists it. */
-  const start = async (name: string, ...more: string[]): Promise<RunningAgent> => {
-    const agent = await startAgent({ home: join(folder, name), flags: { name }, more })
+  const start = async (name: string, ...extraFlags: string[]): Promise<RunningAgent> => {
+    const agent = await startAgent({ home: join(folder, name), flags: { name }, extraFlags })
     started.push(agent.program)
     return agent
   }
   return { folder, started, start }
 }
 
-export const waitUntilSeeding = ({ remote }: RunningAgent): Promise<true> =>
+export const waitUntilSeeding = ({ client }: RunningAgent): Promise<true> =>
   until('a download', AGENT_TIMEOUT_MS, async () =>
-    (await remote.list()).torrents.every(({ state }) => state === 'seeding'),
+    (await client.list()).torrents.every(({ state }) => state === 'seeding'),
   )
 
-export const trackersOf = async ({ remote }: RunningAgent, torrent: string): Promise<readonly TrackerRow[]> =>
-  (await remote.ask({ command: 'show', torrent, parts: ['trackers'] })).trackers!
+export const trackersOf = async ({ client }: RunningAgent, torrent: string): Promise<readonly TrackerRow[]> =>
+  (await client.request({ command: 'show', torrent, parts: ['trackers'] })).trackers!

@@ -9,14 +9,14 @@ import { print, runSuite, suiteCommand, textIn } from '@skep/testing/harness/sui
 import { installClients } from '../clients/drivers/install.ts'
 import { startClientTracker } from '../clients/drivers/pairs.ts'
 import { availableClients, CLIENTS } from '../clients/drivers/programs.ts'
-import { Scene } from './fixture.ts'
+import { Fixture } from './fixture.ts'
 import { scenariosWith } from './scenarios.ts'
 import { availableWebTorrent, installWebTorrent, WEBTORRENT } from './webtorrent.ts'
 
 const HOSTS = 5
 const ALL = scenariosWith([...CLIENTS, WEBTORRENT])
 
-type Options = { only?: string; quick?: true; keep?: true; install: boolean }
+type Options = { only?: string; quick?: true; track?: true; install: boolean }
 
 const command = suiteCommand(
   'agent',
@@ -41,7 +41,7 @@ await runSuite<Options>(command, {
     if (install) await installClients(print)
     if (install && !quick) await installWebTorrent()
   },
-  async run(suite, { only = '', quick, keep }) {
+  async run(suite, { only = '', quick, track }) {
     const clients = [...availableClients(), ...availableWebTorrent()]
     const hasLibtorrent = clients.some(({ name }) => name === 'libtorrent')
     const scenarios = scenariosWith(clients).filter(
@@ -49,15 +49,15 @@ await runSuite<Options>(command, {
     )
     const { hosts } = await testNetwork(true, HOSTS)
     await startClientTracker(suite.folder)
-    for (const [i, { name, play }] of scenarios.entries()) {
-      const scene = new Scene(join(suite.folder, String(i)), hosts, 1000 * (i + 1))
+    for (const [i, { name, run }] of scenarios.entries()) {
+      const fixture = new Fixture(join(suite.folder, String(i)), hosts, 1000 * (i + 1))
       const passed = await suite.scenario(
         name,
-        () => play(scene),
-        () => scene.lastWords(),
+        () => run(fixture),
+        () => fixture.logTails(),
       )
-      await scene.end()
-      if (passed && !keep) rmSync(scene.folder, { recursive: true, force: true })
+      await fixture.end()
+      if (passed && !track) rmSync(fixture.folder, { recursive: true, force: true })
     }
   },
 })

@@ -12,10 +12,10 @@ import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { AGENT_TIMEOUT_MS, setUp, trackersOf, waitUntilSeeding } from './local.case.ts'
 
-test('who signs or has a passkey is served, everybody else hears why not, and revoked means refused', async (t) => {
+test('an agent with a valid client key or passkey is served, and any other gets the reason for its rejection', async (t) => {
   const { folder, started, start } = setUp(t)
   const cluster = await LocalCluster.start(folder, 1, {
-    more: ['--allow-private-ips=on', '--interval=10s', '--passkeys=required'],
+    extraFlags: ['--allow-private-ips=on', '--interval=10s', '--passkeys=required'],
   })
   started.push(cluster)
   const { udpPort, httpPort, controlPort } = cluster.replicas[0]!
@@ -32,14 +32,14 @@ test('who signs or has a passkey is served, everybody else hears why not, and re
   const [signer, guest, anonymous] = await Promise.all([
     start('signer', '--tracker', urls.join(), '--client-key-file', keyFile),
     start('guest', '--tracker', announce!),
-    start('stranger', '--tracker', urls.join()),
+    start('anonymous', '--tracker', urls.join()),
   ])
   const content = await makeContent(join(signer!.downloads, 'file'), 'file', 1 << 20, 7)
   const torrent = join(folder, 'file.torrent')
   // The torrent lists an HTTP and a UDP URL, and the signer signs both. The guest's passkey is in the HTTP
   // URL.
   writeTorrent(torrent, content, urls as unknown as [string, ...string[]])
-  const infoHash = await signer!.remote.add(torrent)
+  const infoHash = await signer!.client.add(torrent)
   await waitUntilSeeding(signer!)
   const waitForTrackerState = (agent: RunningAgent, expectWorking: boolean): Promise<true> =>
     until('word of the trackers', AGENT_TIMEOUT_MS, async () => {
@@ -48,12 +48,12 @@ test('who signs or has a passkey is served, everybody else hears why not, and re
       return expectWorking ? rows.some(({ state }) => state === 'working') && !refused : refused
     })
   await waitForTrackerState(signer!, true)
-  await Promise.all([guest!, anonymous!].map((agent) => agent.remote.add(torrent)))
+  await Promise.all([guest!, anonymous!].map((agent) => agent.client.add(torrent)))
   await waitUntilSeeding(guest!)
   await waitForTrackerState(anonymous!, false)
   const file = readFileSync(join(guest!.downloads, 'file'))
   assert.ok(file.equals(readFileSync(join(signer!.downloads, 'file'))))
-  assert.equal((await anonymous!.remote.list()).torrents[0]!.peers, 0)
+  assert.equal((await anonymous!.client.list()).torrents[0]!.peers, 0)
 
   await ctl('keys', 'revoke', 'signer')
   await ctl('passkeys', 'revoke', 'guest')

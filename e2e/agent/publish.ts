@@ -30,18 +30,18 @@ const FILES = {
 
 export const defaultPublish = (client: Client): Scenario => ({
   name: `default publish to ${client.name}`,
-  async play(scene) {
-    const [downloads, target] = [join(scene.folder, 'whole'), join(scene.folder, 'arrives')]
+  async run(fixture) {
+    const [downloads, target] = [join(fixture.folder, 'whole'), join(fixture.folder, 'arrives')]
     const files = Object.entries(FILES).map(([path, size]) => [join('set', path), randomBytes(size)] as const)
     for (const [path, bytes] of files) {
       mkdirSync(dirname(join(downloads, path)), { recursive: true })
       writeFileSync(join(downloads, path), bytes, { mode: path.endsWith('.sh') ? 0o755 : 0o644 })
     }
-    const more = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER]
-    const agent = await scene.agent('publisher', 0, { downloads, more })
+    const extraFlags = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER]
+    const agent = await fixture.agent('publisher', 0, { downloads, extraFlags })
     const { infoHash, torrent } = await runAgentCommand<Published>(agent, 'publish', join(downloads, 'set'))
-    await scene.seeded(Uint8Array.fromHex(infoHash))
-    scene.client(client, 1, torrent, target, false)
+    await fixture.waitForSeeder(Uint8Array.fromHex(infoHash))
+    fixture.client(client, 1, torrent, target, false)
     // Transmission 3.00 accepts empty files and completes the torrent, but does not create them.
     const expected = files.filter(([, bytes]) => bytes.length > 0 || client.name !== 'transmission')
     await until(`${client.name} has all files`, DOWNLOAD_MS, async () => {

@@ -5,7 +5,7 @@ import { interopScenarios } from './clients.ts'
 import { CONTROL_SCENARIOS } from './control.ts'
 import { DISCOVERY_SCENARIOS } from './discovery.ts'
 import { FAULT_SCENARIOS } from './faults.ts'
-import type { Scene } from './fixture.ts'
+import type { Fixture } from './fixture.ts'
 import { LIMIT_SCENARIOS } from './limits.ts'
 import { defaultPublish } from './publish.ts'
 
@@ -16,7 +16,7 @@ export type Scenario = {
   /** True if the scenario needs libtorrent's Python binding. */
   readonly libtorrent?: true
   /** Runs the scenario. Resolves to a short summary, or rejects with the expectation that failed. */
-  play(scene: Scene): Promise<string>
+  run(fixture: Fixture): Promise<string>
 }
 
 export const scenariosWith = (clients: readonly Client[]): Scenario[] => [

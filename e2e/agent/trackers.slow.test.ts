@@ -17,7 +17,9 @@ const BYTES = 1 << 20
 test('agents find each other while any one replica is down, and leave the swarm on shutdown', async (t) => {
   const { folder, started, start } = setUp(t)
   // A short interval makes every agent re-announce during the test.
-  const cluster = await LocalCluster.start(folder, 3, { more: ['--interval=10s', '--allow-private-ips=on'] })
+  const cluster = await LocalCluster.start(folder, 3, {
+    extraFlags: ['--interval=10s', '--allow-private-ips=on'],
+  })
   started.push(cluster)
   const { replicas } = cluster
 
@@ -27,7 +29,7 @@ test('agents find each other while any one replica is down, and leave the swarm 
   const content = await makeContent(join(seeder.downloads, 'file'), 'file', BYTES, 7)
   const torrent = join(folder, 'file.torrent')
   writeTorrent(torrent, content, urls as [string, ...string[]])
-  const infoHash = await seeder.remote.add(torrent)
+  const infoHash = await seeder.client.add(torrent)
   await waitUntilSeeding(seeder)
 
   const agents = [seeder]
@@ -37,7 +39,7 @@ test('agents find each other while any one replica is down, and leave the swarm 
     const killedMs = Date.now()
     const next = await start(`agent-${round}`, '--tracker', urls.join())
     agents.push(next)
-    await next.remote.add(torrent)
+    await next.client.add(torrent)
     await waitUntilSeeding(next)
     assert.ok(readFileSync(join(next.downloads, 'file')).equals(readFileSync(join(seeder.downloads, 'file'))))
     const { mode } = statSync(join(next.downloads, 'file'))
@@ -57,7 +59,7 @@ test('agents find each other while any one replica is down, and leave the swarm 
   await Promise.all(agents.map(({ program }) => program.stop()))
   // Poll, because a follower applies an announce shortly after the leader has responded to it.
   const { httpPort } = replicas[1]!
-  await until('nobody is left in the swarm', AGENT_TIMEOUT_MS, async () => {
+  await until('the swarm is empty', AGENT_TIMEOUT_MS, async () => {
     const scraped = await fetch(`http://${HOST}:${httpPort}/scrape?${scrapeQuery([content.infoHash])}`)
     return /8:completei0e.*10:incompletei0e/s.test(await scraped.text())
   })

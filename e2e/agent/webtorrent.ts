@@ -20,7 +20,7 @@ export async function installWebTorrent(): Promise<void> {
 export const WEBTORRENT: Client = {
   name: 'webtorrent',
   program: process.execPath,
-  lacks: {},
+  unsupportedTransports: {},
   needsHost: false,
   command: ({ content, port, seeding, torrent }) => [
     ...[process.execPath, PEER, content, String(port), seeding ? 'seed' : 'leech', torrent],

@@ -48,7 +48,7 @@ export type ClusterOptions = {
   readonly hosts: readonly Host[]
   readonly folder: string
   readonly only: string | undefined
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
 }
 
 const ROUNDS = ['leader killed', 'one replica cut off', 'disks full'] as const
@@ -58,7 +58,7 @@ export const clusterRounds = (only: string | undefined): readonly string[] =>
 
 /** Runs the selected rounds and returns their outcomes. Stops at the first failure. */
 export async function runClusterRounds(options: ClusterOptions): Promise<Outcome[]> {
-  const { hosts, folder, say } = options
+  const { hosts, folder, print } = options
   const rounds = clusterRounds(options.only)
   mkdirSync(folder)
   // Use the default interval. Several clients never re-announce more often than every five minutes anyway.
@@ -67,12 +67,12 @@ export async function runClusterRounds(options: ClusterOptions): Promise<Outcome
   const outcomes: Outcome[] = []
   try {
     replicas.begin(REPLICAS)
-    await run.whole()
+    await run.waitUntilHealthy()
     await run.seed()
     for (const round of rounds) {
       try {
-        const durations = await run.play(round)
-        say(`ok      ${nameOf(round)}: ${durations.join(', ')}`)
+        const durations = await run.run(round)
+        print(`ok      ${nameOf(round)}: ${durations.join(', ')}`)
         outcomes.push({ name: nameOf(round), failure: undefined })
       } catch (error) {
         outcomes.push({ name: nameOf(round), failure: (error as Error).message })
@@ -82,7 +82,7 @@ export async function runClusterRounds(options: ClusterOptions): Promise<Outcome
   } catch (error) {
     outcomes.push({ name: 'cluster, setup', failure: (error as Error).message })
   } finally {
-    await run.crew.end()
+    await run.clientGroup.end()
     await replicas.end()
   }
   return outcomes
@@ -91,7 +91,7 @@ export async function runClusterRounds(options: ClusterOptions): Promise<Outcome
 class ClusterRun {
   private readonly options: ClusterOptions
   private readonly replicas: Replicas
-  readonly crew = new ClientGroup()
+  readonly clientGroup = new ClientGroup()
   private swarms: readonly Swarm[] = []
   /** The replica in the torrents' first tier. It was the leader when they were created. */
   private first: Replica | undefined
@@ -101,7 +101,7 @@ class ClusterRun {
     this.replicas = replicas
   }
 
-  whole(): Promise<unknown> {
+  waitUntilHealthy(): Promise<unknown> {
     return this.replicas.waitUntilServing(BOOTSTRAP_MS)
   }
 
@@ -109,8 +109,8 @@ class ClusterRun {
   async seed(): Promise<void> {
     const { clients, hosts, folder } = this.options
     this.first = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
-    const leader = this.first.seat.address
-    const others = this.replicas.all.map(({ seat }) => seat.address).filter((address) => address !== leader)
+    const leader = this.first.slot.address
+    const others = this.replicas.all.map(({ slot }) => slot.address).filter((address) => address !== leader)
     const tiers = (scheme: string, port: number): [string, ...string[]] => [
       `${scheme}://${leader}:${port}/announce`,
       ...others.map((address) => `${scheme}://${address}:${port}/announce`),
@@ -124,7 +124,7 @@ class ClusterRun {
         writeTorrent(udp, content, tiers('udp', UDP_PORT))
         writeTorrent(http, content, tiers('http', HTTP_PORT))
         const host = hosts[REPLICAS + i]!
-        this.crew.start(seeder, host, udp, from, true)
+        this.clientGroup.start(seeder, host, udp, from, true)
         return { seeder, content, host, udp, http }
       }),
     )
@@ -136,14 +136,14 @@ class ClusterRun {
   }
 
   /** Runs one round and returns each client's download time as text. */
-  async play(round: string): Promise<string[]> {
-    await this.whole()
-    if (round === 'leader killed') return this.killed()
-    if (round === 'one replica cut off') return this.cutOff()
-    return this.full()
+  async run(round: string): Promise<string[]> {
+    await this.waitUntilHealthy()
+    if (round === 'leader killed') return this.runLeaderKill()
+    if (round === 'one replica cut off') return this.runPartition()
+    return this.runFullDisk()
   }
 
-  private async killed(): Promise<string[]> {
+  private async runLeaderKill(): Promise<string[]> {
     const leader = this.first!
     await this.replicas.kill(leader)
     const durations = await this.downloads('killed', 1, 'udp')
@@ -152,13 +152,13 @@ class ClusterRun {
   }
 
   /** Partitions the first-tier replica from all other hosts, in both directions. */
-  private async cutOff(): Promise<string[]> {
+  private async runPartition(): Promise<string[]> {
     const first = this.first!
-    const others = this.options.hosts.filter((host) => host !== first.seat.host)
+    const others = this.options.hosts.filter((host) => host !== first.slot.host)
     const cut = (lost: boolean): Promise<unknown> =>
       Promise.all([
-        dropTrafficTo(first.seat.host, others, lost),
-        ...others.map((host) => dropTrafficTo(host, [first.seat.host], lost)),
+        dropTrafficTo(first.slot.host, others, lost),
+        ...others.map((host) => dropTrafficTo(host, [first.slot.host], lost)),
       ])
     await cut(true)
     try {
@@ -171,10 +171,10 @@ class ClusterRun {
   /**
    * Fills all disks for a while, so that new peers cannot be stored. Rejected clients must retry afterwards.
    */
-  private async full(): Promise<string[]> {
+  private async runFullDisk(): Promise<string[]> {
     const { replicas } = this
     for (const each of replicas.all) replicas.fill(each, true)
-    const { address } = this.first!.seat
+    const { address } = this.first!.slot
     await until(
       'a new peer is rejected',
       FULL_MS * 10,
@@ -195,7 +195,7 @@ class ClusterRun {
 
   /** Returns all peers of a swarm, as reported by a replica outside the first tier. */
   private async peersOf({ infoHash }: Content): Promise<string[]> {
-    const { address } = this.replicas.all.find((each) => each !== this.first)!.seat
+    const { address } = this.replicas.all.find((each) => each !== this.first)!.slot
     const hash = [...infoHash].map((byte) => `%${byte.toString(16).padStart(2, '0')}`).join('')
     const path = announcePath(hash, 'numwant=50')
     const response = await fetch(`http://${address}:${HTTP_PORT}${path}`)
@@ -229,7 +229,7 @@ class ClusterRun {
           const to = join(folder, `${what}-${client.name}`)
           mkdirSync(to)
           const host = hosts[REPLICAS + shift * clients.length + i]!
-          const program = this.crew.start(client, host, swarm[by], to, false)
+          const program = this.clientGroup.start(client, host, swarm[by], to, false)
           programs.push(program)
           const { name, bytes, sha256 } = swarm.content
           const path = join(to, name)

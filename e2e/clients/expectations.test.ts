@@ -20,27 +20,27 @@ test('the documented client retry table matches the expectations', () => {
 })
 
 test('every tested failure has one documented row with the expected HTTP and UDP symptoms', () => {
-  for (const { cause, looks } of FAILURES) {
+  for (const { cause, symptoms } of FAILURES) {
     const rows = lines.filter((line) => line.startsWith(`| ${cause}`))
     assert.equal(rows.length, 1, `one row begins with "${cause}"`)
     const [, http, udp] = cells(rows[0]!)
-    if (looks.http !== undefined)
-      assert.ok(http!.startsWith(SYMPTOM_TEXT[looks.http]), `${cause} by HTTP: ${http}`)
+    if (symptoms.http !== undefined)
+      assert.ok(http!.startsWith(SYMPTOM_TEXT[symptoms.http]), `${cause} by HTTP: ${http}`)
     const byUdp = udp === 'the same' ? http! : udp!
-    if (looks.udp === undefined) assert.equal(udp, '', `${cause} is no failure by UDP`)
-    else assert.ok(byUdp.startsWith(SYMPTOM_TEXT[looks.udp]), `${cause} by UDP: ${udp}`)
+    if (symptoms.udp === undefined) assert.equal(udp, '', `${cause} is no failure by UDP`)
+    else assert.ok(byUdp.startsWith(SYMPTOM_TEXT[symptoms.udp]), `${cause} by UDP: ${udp}`)
   }
 })
 
 test('each table cell mentions the retry delay that is asserted for the client', () => {
-  for (const [look, clients] of Object.entries(REACTIONS))
+  for (const [symptom, clients] of Object.entries(REACTIONS))
     for (const [client, { first, text, repeats }] of Object.entries(clients)) {
       assert.match(
         text,
         first === 'interval' ? /interval/ : new RegExp(`\\b${first}\\b`),
-        `${client} ${look}`,
+        `${client} ${symptom}`,
       )
       if (repeats !== undefined)
-        assert.match(text, new RegExp(`repeats after ${repeats} s`), `${client} ${look}`)
+        assert.match(text, new RegExp(`repeats after ${repeats} s`), `${client} ${symptom}`)
     }
 })

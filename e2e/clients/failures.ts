@@ -46,7 +46,7 @@ type Fault = {
 
 const denyList = (folder: string): string => join(folder, 'denied')
 const held: { destroy(): void }[] = []
-const filled = new Map<Replicas, { client: UdpClient; numbers: number }>()
+const filled = new Map<Replicas, { client: UdpClient; nextNumber: number }>()
 
 const FAULTS: Record<string, Fault> = {
   'no leader': {
@@ -54,7 +54,7 @@ const FAULTS: Record<string, Fault> = {
     async begin({ replicas, at }) {
       for (const replica of replicas.all)
         if (replica !== at()) {
-          replica.trouble = 'paused'
+          replica.fault = 'paused'
           replica.program.kill('SIGSTOP')
         }
       await waitForOutcome(at(), 'busy')
@@ -62,7 +62,7 @@ const FAULTS: Record<string, Fault> = {
     async end({ replicas, at }) {
       for (const replica of replicas.all) {
         replica.program.kill('SIGCONT')
-        replica.trouble = undefined
+        replica.fault = undefined
       }
       await waitForOutcome(at(), 'stored')
     },
@@ -82,10 +82,10 @@ const FAULTS: Record<string, Fault> = {
     hosts: 1,
     // A single address fills the table, so flood detection must be off.
     options: () => ['--memory', '16MiB', '--flood-threshold', '0'],
-    begin: async ({ replicas, at }) => void filled.set(replicas, await fillTable(at().seat.address)),
+    begin: async ({ replicas, at }) => void filled.set(replicas, await fillTable(at().slot.address)),
     async end({ replicas }) {
-      const { client, numbers } = filled.get(replicas)!
-      for (let i = numbers - PEERS_TO_REMOVE; i < numbers; i++) await announce(client, i, EVENT_STOPPED)
+      const { client, nextNumber } = filled.get(replicas)!
+      for (let i = nextNumber - PEERS_TO_REMOVE; i < nextNumber; i++) await announce(client, i, EVENT_STOPPED)
       client.close()
     },
   },
@@ -93,7 +93,7 @@ const FAULTS: Record<string, Fault> = {
     hosts: 1,
     options: () => ['--max-http-connections', String(CONNECTIONS)],
     async begin({ at }) {
-      for (let i = 0; i < CONNECTIONS; i++) held.push(hold(at().seat.address))
+      for (let i = 0; i < CONNECTIONS; i++) held.push(hold(at().slot.address))
       await waitForOutcome(at(), 'nothing')
     },
     async end({ at }) {
@@ -128,7 +128,7 @@ const FAULTS: Record<string, Fault> = {
     begin: ({ at }) => waitForOutcome(at(), 'refused'),
     async end({ replicas, at }) {
       await replicas.kill(at())
-      replicas.more = []
+      replicas.extraFlags = []
       replicas.restart(at())
       await until('the tracker serves again', READY_MS, () => serving(replicas))
       await waitForOutcome(at(), 'stored')
@@ -140,15 +140,15 @@ export const hostsFor = (failure: string): number => FAULTS[failure]!.hosts
 
 /** A tracker cluster with one injectable failure. `begin` injects the failure and `end` recovers from it. */
 export class FaultyTracker {
-  private readonly trouble: Fault
-  private readonly tools: FaultContext
+  private readonly fault: Fault
+  private readonly context: FaultContext
   private readonly replicas: Replicas
 
   constructor(failure: string, hosts: readonly Host[], folder: string, hashes: readonly string[]) {
     mkdirSync(folder, { recursive: true })
-    this.trouble = FAULTS[failure]!
-    this.replicas = new Replicas(folder, hosts, false, this.trouble.options?.({ folder, hashes }) ?? [])
-    this.tools = { replicas: this.replicas, at: () => this.replicas.all[0]!, folder, hashes }
+    this.fault = FAULTS[failure]!
+    this.replicas = new Replicas(folder, hosts, false, this.fault.options?.({ folder, hashes }) ?? [])
+    this.context = { replicas: this.replicas, at: () => this.replicas.all[0]!, folder, hashes }
     this.replicas.begin(hosts.length)
   }
 
@@ -156,12 +156,12 @@ export class FaultyTracker {
   async begin(): Promise<string> {
     const { replicas } = this
     await until('the tracker serves', READY_MS, () => serving(replicas))
-    await this.trouble.begin(this.tools)
-    return this.tools.at().seat.address
+    await this.fault.begin(this.context)
+    return this.context.at().slot.address
   }
 
   end(): Promise<void> {
-    return this.trouble.end(this.tools)
+    return this.fault.end(this.context)
   }
 
   stop(): Promise<void> {
@@ -170,11 +170,11 @@ export class FaultyTracker {
 }
 
 /** Waits until an announce from a new peer has the `expected` outcome. */
-async function waitForOutcome({ seat }: Replica, expected: ProbeResult, hash?: string): Promise<void> {
+async function waitForOutcome({ slot }: Replica, expected: ProbeResult, hash?: string): Promise<void> {
   const bytes = hash?.replace(/../g, '%$&')
   let last: ProbeResult | undefined
-  await until(`the tracker at ${seat.address} responds with "${expected}"`, READY_MS, async () => {
-    last = await probeAnnounce(seat.address, bytes)
+  await until(`the tracker at ${slot.address} responds with "${expected}"`, READY_MS, async () => {
+    last = await probeAnnounce(slot.address, bytes)
     return last === expected
   }).catch((error: Error) => {
     throw new Error(`${error.message}, but "${last}"`)
@@ -184,9 +184,9 @@ async function waitForOutcome({ seat }: Replica, expected: ProbeResult, hash?: s
 /**
  * Returns true if the tracker accepts an announce for `hash`. The announce uses port 0, so no peer is stored.
  */
-async function isAllowed({ seat }: Replica, hash: string): Promise<boolean> {
+async function isAllowed({ slot }: Replica, hash: string): Promise<boolean> {
   const query = `info_hash=${hash.replace(/../g, '%$&')}&peer_id=-XX0000-000000000000&port=0&left=1`
-  const response = await fetch(`http://${seat.address}:${HTTP_PORT}/announce?${query}`)
+  const response = await fetch(`http://${slot.address}:${HTTP_PORT}/announce?${query}`)
   return response.ok && !(await response.text()).includes('failure reason')
 }
 
@@ -223,15 +223,15 @@ function announce(client: UdpClient, number: number, event: number) {
 }
 
 /** Announces new torrents until a response shows that the peer was not stored. */
-async function fillTable(address: string): Promise<{ client: UdpClient; numbers: number }> {
+async function fillTable(address: string): Promise<{ client: UdpClient; nextNumber: number }> {
   const client = await UdpClient.open(address, UDP_PORT, HUB_4)
-  for (let numbers = 0; numbers < MAX_PEERS; ) {
+  for (let nextNumber = 0; nextNumber < MAX_PEERS; ) {
     const responses = await Promise.all(
-      Array.from({ length: BATCH_SIZE }, (_, i) => announce(client, numbers + i, EVENT_STARTED)),
+      Array.from({ length: BATCH_SIZE }, (_, i) => announce(client, nextNumber + i, EVENT_STARTED)),
     )
     const full = responses.some((response) => response?.kind === 'announce' && response.leechers === 0)
-    if (full) return { client, numbers }
-    numbers += BATCH_SIZE
+    if (full) return { client, nextNumber }
+    nextNumber += BATCH_SIZE
   }
   throw new Error(`${MAX_PEERS} torrents did not fill a table of 16 MiB`)
 }

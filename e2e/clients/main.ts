@@ -26,7 +26,7 @@ import {
 } from './drivers/pairs.ts'
 import { availableClients } from './drivers/programs.ts'
 import { matrixHosts, runMatrix } from './matrix.ts'
-import { passkeyHosts, playPasskeys, wantsPasskeys } from './passkeys.ts'
+import { passkeyHosts, runPasskeyTests, wantsPasskeys } from './passkeys.ts'
 
 const EXTERNAL_TRACKER_TIMEOUT_MS = 120_000
 /** Number of client pairs that run concurrently. The clients are mostly idle. */
@@ -65,7 +65,7 @@ async function describeTracker(tracker: Program): Promise<string> {
 /**
  * Bind-mounts an /etc/hosts with the tracker's IPv6 host name. This affects only the test's mount namespace.
  */
-function nameTracker(path: string): void {
+function trackerHostName(path: string): void {
   writeFileSync(path, `127.0.0.1 localhost\n::1 localhost\n${HUB_6} ${NAME_6}\n`)
   const done = spawnSync('mount', ['--bind', path, '/etc/hosts'], { encoding: 'utf8' })
   if (done.status !== 0) throw new Error(`mount: ${done.stderr.trim()}`)
@@ -104,12 +104,12 @@ async function run(suite: Suite, options: Options): Promise<void> {
   const total = counts.reduce((sum, count) => sum + count)
   const hosts = isolated ? (await testNetwork(true, total)).hosts : Array<Host>(total).fill(loopback)
   const [pairs, matrix, cluster, passkeys, lan] = counts.map((count) => hosts.splice(0, count))
-  if (isolated) nameTracker(join(folder, 'hosts'))
+  if (isolated) trackerHostName(join(folder, 'hosts'))
   const part = (hosts: Host[], name: string) => ({
     clients,
     only,
     hosts,
-    say: print,
+    print,
     folder: join(folder, name),
   })
   const names = clients.map(({ name }) => name)
@@ -117,15 +117,15 @@ async function run(suite: Suite, options: Options): Promise<void> {
   // Finish the pairs before starting more parts: two slow cores cannot start two dozen trackers in time.
   if (runs.length > 0) await runPairs(suite, runs, options, pairs!)
   if (cluster!.length > 0) parts.push(runClusterRounds(part(cluster!, 'cluster')))
-  if (passkeys!.length > 0) parts.push(playPasskeys(part(passkeys!, 'passkeys')))
+  if (passkeys!.length > 0) parts.push(runPasskeyTests(part(passkeys!, 'passkeys')))
   if (lan!.length > 0) parts.push(runLanTests(part(lan!, 'lan')))
   // The parts print their successes themselves, as they happen.
   for (const { name, failure } of (await Promise.all(parts)).flat())
     if (failure === undefined) suite.passed.push(name)
     else suite.fail(name, failure)
-  for (const { name, lacks, deaf } of clients)
-    for (const [transport, why] of Object.entries({ ...lacks, ...deaf }))
-      print(`unsupported: ${name} ${transport}: ${why}`)
+  for (const { name, unsupportedTransports, ignoresPeersOver } of clients)
+    for (const [transport, reason] of Object.entries({ ...unsupportedTransports, ...ignoresPeersOver }))
+      print(`unsupported: ${name} ${transport}: ${reason}`)
 }
 
 await runSuite<Options>(command, {

@@ -55,7 +55,7 @@ const INTERVAL_SECONDS = [1500, 3700] as const
 type Cell = {
   readonly failure: Failure
   readonly transport: Transport
-  readonly look: Symptom
+  readonly symptom: Symptom
   readonly client: ClientDriver
   readonly hash: string
   readonly infoHash: Uint8Array
@@ -67,7 +67,7 @@ export type MatrixOptions = {
   readonly hosts: readonly Host[]
   readonly folder: string
   readonly only: string | undefined
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
 }
 type Outcome = { readonly name: string; readonly failure: string | undefined }
 
@@ -83,14 +83,14 @@ export function matrixHosts(only: string | undefined): number {
 
 /** Runs the matrix, prints the result table and returns one outcome per failure. */
 export async function runMatrix(options: MatrixOptions): Promise<Outcome[]> {
-  const { folder, say } = options
+  const { folder, print } = options
   mkdirSync(folder)
   const clients = CLIENTS.filter(({ name }) => options.clients.includes(name))
   const run = new MatrixRun(options, clients)
   try {
     await run.begin()
-    const rows = await Promise.all(run.failures.map((failure) => run.play(failure)))
-    for (const line of table(clients, rows.flat())) say(line)
+    const rows = await Promise.all(run.failures.map((failure) => run.run(failure)))
+    for (const line of table(clients, rows.flat())) print(line)
     return run.failures.map((failure, i) => {
       const wrong = rows[i]!.filter(({ fault }) => fault !== undefined)
       const said = wrong.map(({ cell, fault }) => `  ${cell.client.name} over ${cell.transport}: ${fault}`)
@@ -105,16 +105,16 @@ export async function runMatrix(options: MatrixOptions): Promise<Outcome[]> {
 
 /** A client's announce status. `lateSeconds` is the maximum age of the retry schedule when it was read. */
 type ObservedStatus = AnnounceStatus & { readonly lateSeconds: number }
-type Result = { readonly cell: Cell; readonly said: string; readonly fault: string | undefined }
+type Result = { readonly cell: Cell; readonly summary: string; readonly fault: string | undefined }
 
 class MatrixRun {
   readonly failures: readonly Failure[]
   private readonly options: MatrixOptions
   private readonly clients: readonly ClientDriver[]
   private readonly cells: Cell[] = []
-  private readonly causes = new Map<Failure, FaultyTracker>()
+  private readonly faults = new Map<Failure, FaultyTracker>()
   private readonly addresses = new Map<Failure, string>()
-  private readonly running = new Map<ClientDriver, { program: Program; many: ClientInstance }>()
+  private readonly running = new Map<ClientDriver, { program: Program; clientInstance: ClientInstance }>()
   private startMs = 0
   private started: Promise<unknown> = Promise.resolve()
 
@@ -134,15 +134,15 @@ class MatrixRun {
       return { failure, own }
     })
     for (const { failure, own } of placed)
-      for (const [transport, look] of Object.entries(failure.looks) as [Transport, Symptom][])
+      for (const [transport, symptom] of Object.entries(failure.symptoms) as [Transport, Symptom][])
         for (const client of this.clients)
-          this.cells.push(await this.makeCell(failure, transport, look, client, own[0]!.address4))
+          this.cells.push(await this.makeCell(failure, transport, symptom, client, own[0]!.address4))
     for (const { failure, own } of placed) {
       const hashes = this.cells.filter((cell) => cell.failure === failure).map(({ hash }) => hash)
-      this.causes.set(failure, new FaultyTracker(failure.name, own, join(folder, failure.name), hashes))
+      this.faults.set(failure, new FaultyTracker(failure.name, own, join(folder, failure.name), hashes))
     }
     await Promise.all(
-      [...this.causes].map(async ([failure, cause]) => this.addresses.set(failure, await cause.begin())),
+      [...this.faults].map(async ([failure, cause]) => this.addresses.set(failure, await cause.begin())),
     )
     this.startMs = performance.now()
     this.started = Promise.all(this.clients.map((client, i) => this.start(client, hosts[i]!)))
@@ -153,7 +153,7 @@ class MatrixRun {
   private async makeCell(
     failure: Failure,
     transport: Transport,
-    look: Symptom,
+    symptom: Symptom,
     client: ClientDriver,
     address: string,
   ): Promise<Cell> {
@@ -164,7 +164,7 @@ class MatrixRun {
     const port = transport === 'udp' ? UDP_PORT : HTTP_PORT
     writeTorrent(torrent, content, [`${transport}://${address}:${port}/announce`])
     const hash = Buffer.from(content.infoHash).toString('hex')
-    return { failure, transport, look, client, hash, infoHash: content.infoHash, torrent }
+    return { failure, transport, symptom, client, hash, infoHash: content.infoHash, torrent }
   }
 
   private async start(client: ClientDriver, host: Host): Promise<void> {
@@ -172,21 +172,28 @@ class MatrixRun {
     const content = `${home}-content`
     for (const path of [home, content]) mkdirSync(path)
     const torrents = this.cells.filter((cell) => cell.client === client).map(({ torrent }) => torrent)
-    const many: ClientInstance = { host, torrents, content, home, port: PEER_PORT, askPort: API_PORT }
-    const program = startProgram([...host.enter, ...client.command(many)], {
+    const clientInstance: ClientInstance = {
+      host,
+      torrents,
+      content,
+      home,
+      port: PEER_PORT,
+      apiPort: API_PORT,
+    }
+    const program = startProgram([...host.enter, ...client.command(clientInstance)], {
       log: `${home}.log`,
       env: { ...process.env, HOME: home, TERM: 'xterm' },
     })
-    this.running.set(client, { program, many })
+    this.running.set(client, { program, clientInstance })
     // Status polling can start now. Transmission receives its torrents in `begin`.
-    await client.begin?.(many)
+    await client.begin?.(clientInstance)
   }
 
   /**
    * Tests all clients against one failure. The failure ends once the clients that report promptly have
    * reported it.
    */
-  async play(failure: Failure): Promise<Result[]> {
+  async run(failure: Failure): Promise<Result[]> {
     const cells = this.cells.filter((cell) => cell.failure === failure)
     let over = (): void => {}
     let gone = (_: Error): void => {}
@@ -195,14 +202,14 @@ class MatrixRun {
       gone = fail
     })
     ended.catch(() => {})
-    const told = cells.map((cell) => this.pollStatus(cell))
-    const prompt = told.filter((_, i) => reportsPromptly(cells[i]!))
+    const status = cells.map((cell) => this.pollStatus(cell))
+    const prompt = status.filter((_, i) => reportsPromptly(cells[i]!))
     const end = async (): Promise<void> => {
       await Promise.all([this.started, sleep(MIN_FAILURE_MS), Promise.allSettled(prompt)])
-      await this.causes.get(failure)!.end()
+      await this.faults.get(failure)!.end()
     }
     end().then(over, gone)
-    return Promise.all(cells.map((cell, i) => this.checkCell(cell, told[i]!, ended)))
+    return Promise.all(cells.map((cell, i) => this.checkCell(cell, status[i]!, ended)))
   }
 
   /**
@@ -210,8 +217,8 @@ class MatrixRun {
    */
   private async pollStatus(cell: Cell): Promise<ObservedStatus | undefined> {
     const { client, hash } = cell
-    if (client.told === undefined) return undefined
-    const { many, program } = this.running.get(client)!
+    if (client.announceStatus === undefined) return undefined
+    const { clientInstance, program } = this.running.get(client)!
     let last = ''
     let lastRequestMs = this.startMs
     const until = performance.now() + STATUS_TIMEOUT_MS
@@ -219,7 +226,9 @@ class MatrixRun {
       if (program.ended() !== undefined)
         throw new Error(`the client exited: ${program.ended()}\n${logTail(program.log)}`)
       const nowMs = performance.now()
-      const said = await client.told(many, hash).catch((error: Error) => void (last = error.message))
+      const said = await client
+        .announceStatus(clientInstance, hash)
+        .catch((error: Error) => void (last = error.message))
       if (said !== undefined) return { ...said, lateSeconds: (performance.now() - lastRequestMs) / 1000 }
       lastRequestMs = nowMs
       await sleep(POLL_MS)
@@ -233,14 +242,15 @@ class MatrixRun {
     ended: Promise<void>,
   ): Promise<Result> {
     try {
-      const told = await pendingStatus
-      const { first, repeats } = REACTIONS[cell.look][cell.client.name as ClientName]
+      const status = await pendingStatus
+      const { first, repeats } = REACTIONS[cell.symptom][cell.client.name as ClientName]
       // If a retransmission succeeded after the failure ended, the client has no error to report.
-      const heard = repeats !== undefined && told?.failed === false
-      const fault = told === undefined || heard ? undefined : findMismatch(told, cell.look, first)
+      const announcedAt = repeats !== undefined && status?.failed === false
+      const fault =
+        status === undefined || announcedAt ? undefined : findMismatch(status, cell.symptom, first)
       await ended
-      const plan = told?.nextSeconds
-      const due = heard || (plan === undefined ? first !== 'interval' : plan <= SOON_SECONDS)
+      const plan = status?.nextSeconds
+      const due = announcedAt || (plan === undefined ? first !== 'interval' : plan <= SOON_SECONDS)
       const soon = due && !(await this.retriedDuringFailure(cell))
       const planned = plan === undefined ? '' : `${plan.toFixed(0)} s, `
       await this.waitForReannounce(cell, soon).catch((error: Error) => {
@@ -248,14 +258,14 @@ class MatrixRun {
       })
       const tookSeconds = (performance.now() - this.startMs) / 1000
       const at = `${tookSeconds.toFixed(0)} s`
-      if (told === undefined && first !== 'interval' && tookSeconds < first * 0.9)
+      if (status === undefined && first !== 'interval' && tookSeconds < first * 0.9)
         throw new Error(`the client retried at ${at}; expected ${first} s after the failure`)
-      const summary = heard
+      const summary = announcedAt
         ? `next announce at ${at}`
         : `${planned}${soon ? `retried at ${at}` : 'retried on a forced announce'}`
-      return { cell, said: summary, fault }
+      return { cell, summary, fault }
     } catch (error) {
-      return { cell, said: 'FAILED', fault: (error as Error).message }
+      return { cell, summary: 'FAILED', fault: (error as Error).message }
     }
   }
 
@@ -264,8 +274,12 @@ class MatrixRun {
    * ahead.
    */
   private async retriedDuringFailure({ client, hash }: Cell): Promise<boolean> {
-    const told = await client.told?.(this.running.get(client)!.many, hash).catch(() => undefined)
-    return client.again !== undefined && told?.failed === true && (told.nextSeconds ?? 0) > SOON_SECONDS
+    const status = await client
+      .announceStatus?.(this.running.get(client)!.clientInstance, hash)
+      .catch(() => undefined)
+    return (
+      client.reannounce !== undefined && status?.failed === true && (status.nextSeconds ?? 0) > SOON_SECONDS
+    )
   }
 
   /**
@@ -273,14 +287,14 @@ class MatrixRun {
    * meanwhile.
    */
   private async waitForReannounce({ client, failure, infoHash, hash }: Cell, soon: boolean): Promise<void> {
-    const { many } = this.running.get(client)!
+    const { clientInstance } = this.running.get(client)!
     const address = this.addresses.get(failure)!
     let lastRequestMs = 0
     const how = soon ? 'automatically' : 'on a forced announce'
     await until(`the client recovers ${how} after the failure has ended`, RETURN_MS, async () => {
       if (!soon && performance.now() - lastRequestMs > REANNOUNCE_MS) {
         lastRequestMs = performance.now()
-        await client.again!(many, hash)
+        await client.reannounce!(clientInstance, hash)
       }
       await sleep(POLL_MS)
       const counts = await scrape(address, UDP_PORT, infoHash)
@@ -290,7 +304,7 @@ class MatrixRun {
 
   async end(): Promise<void> {
     await Promise.all([...this.running.values()].map(({ program }) => program.stop()))
-    await Promise.all([...this.causes.values()].map((cause) => cause.stop()))
+    await Promise.all([...this.faults.values()].map((cause) => cause.stop()))
   }
 }
 
@@ -298,18 +312,23 @@ class MatrixRun {
  * True if the client reports the failure quickly. The failure is not held for clients that take a minute to
  * time out.
  */
-const reportsPromptly = ({ client, look }: Cell): boolean =>
-  client.told !== undefined &&
-  !(look === 'silence' && (client.name === 'transmission' || client.name === 'rtorrent'))
+const reportsPromptly = ({ client, symptom }: Cell): boolean =>
+  client.announceStatus !== undefined &&
+  !(symptom === 'silence' && (client.name === 'transmission' || client.name === 'rtorrent'))
 
 /**
  * Compares the client's retry schedule with the expectation, allowing for the age of the reading. Returns a
  * description of the mismatch, or undefined.
  */
-function findMismatch(heard: ObservedStatus, look: Symptom, first: number | 'interval'): string | undefined {
-  const { failed, nextSeconds, text, lateSeconds } = heard
+function findMismatch(
+  announcedAt: ObservedStatus,
+  symptom: Symptom,
+  first: number | 'interval',
+): string | undefined {
+  const { failed, nextSeconds, text, lateSeconds } = announcedAt
   const detail = text === '' ? '' : ` ("${text}")`
-  if (failed === (look === 'unstored')) return failed ? `the announce failed${detail}` : 'the client saw no failure'
+  if (failed === (symptom === 'unstored'))
+    return failed ? `the announce failed${detail}` : 'the client saw no failure'
   if (nextSeconds === undefined) return undefined
   const slack = first === 'interval' ? 0 : Math.max(2, first * 0.1) + 1
   const [from, to] = first === 'interval' ? INTERVAL_SECONDS : [first - slack - lateSeconds, first + slack]
@@ -321,8 +340,8 @@ function findMismatch(heard: ObservedStatus, look: Symptom, first: number | 'int
 function table(clients: readonly ClientDriver[], results: readonly Result[]): string[] {
   const rows = new Map<string, Result[]>()
   for (const result of results) {
-    const { failure, transport, look } = result.cell
-    const name = `${failure.name}, ${transport} (${look})`
+    const { failure, transport, symptom } = result.cell
+    const name = `${failure.name}, ${transport} (${symptom})`
     rows.set(name, [...(rows.get(name) ?? []), result])
   }
   const cells = [
@@ -331,7 +350,7 @@ function table(clients: readonly ClientDriver[], results: readonly Result[]): st
       name,
       ...clients.map((client) => {
         const result = row.find(({ cell }) => cell.client === client)
-        return result?.fault === undefined ? (result?.said ?? '') : `WRONG: ${result.said}`
+        return result?.fault === undefined ? (result?.summary ?? '') : `WRONG: ${result.summary}`
       }),
     ]),
   ]

@@ -39,11 +39,11 @@ export type PasskeyOptions = {
   readonly clients: readonly Client[]
   readonly hosts: readonly Host[]
   readonly folder: string
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
 }
 
-export async function playPasskeys(options: PasskeyOptions): Promise<Outcome[]> {
-  const { hosts, folder, say } = options
+export async function runPasskeyTests(options: PasskeyOptions): Promise<Outcome[]> {
+  const { hosts, folder, print } = options
   mkdirSync(folder)
   const replicas = new Replicas(folder, hosts.slice(0, REPLICAS), false, ['--passkeys', 'required'])
   const run = new PasskeyRun(options, replicas)
@@ -53,10 +53,10 @@ export async function playPasskeys(options: PasskeyOptions): Promise<Outcome[]> 
     await replicas.waitUntilServing(BOOTSTRAP_MS)
     for (const [name, play] of [
       [NAMES[0], () => run.clients()],
-      [NAMES[1], () => run.revoked()],
+      [NAMES[1], () => run.checkRevocation()],
     ] as const) {
       const failure = await play().then(
-        (summary) => void say(`ok      ${name}: ${summary}`),
+        (summary) => void print(`ok      ${name}: ${summary}`),
         (error: Error) => error.message,
       )
       outcomes.push({ name, failure })
@@ -64,7 +64,7 @@ export async function playPasskeys(options: PasskeyOptions): Promise<Outcome[]> 
   } catch (error) {
     outcomes.push({ name: 'passkeys, setup', failure: (error as Error).message })
   } finally {
-    await run.crew.end()
+    await run.clientGroup.end()
     await replicas.end()
   }
   return outcomes
@@ -77,13 +77,13 @@ type Swarm = {
   readonly content: Content
   readonly from: string
   /** The seeder's host and the leecher's host. */
-  readonly places: readonly [Host, Host]
+  readonly peerHosts: readonly [Host, Host]
 }
 
 class PasskeyRun {
   private readonly options: PasskeyOptions
   private readonly replicas: Replicas
-  readonly crew = new ClientGroup()
+  readonly clientGroup = new ClientGroup()
   private readonly passkeys = new Map<string, string>()
 
   constructor(options: PasskeyOptions, replicas: Replicas) {
@@ -117,12 +117,19 @@ class PasskeyRun {
       const from = join(folder, `from-${seeder.name}`)
       mkdirSync(from)
       const content = await makeContent(join(from, `t${i}.bin`), `t${i}.bin`, BYTES, 7000 + i)
-      const places = hosts.slice(REPLICAS + 2 * i, REPLICAS + 2 * i + 2) as [Host, Host]
-      swarms.push({ number: i, seeder, leecher: clients[(i + 1) % clients.length]!, content, from, places })
+      const peerHosts = hosts.slice(REPLICAS + 2 * i, REPLICAS + 2 * i + 2) as [Host, Host]
+      swarms.push({
+        number: i,
+        seeder,
+        leecher: clients[(i + 1) % clients.length]!,
+        content,
+        from,
+        peerHosts,
+      })
     }
     // Run sequentially, because the tracker's rejection counter is not per client.
     for (const swarm of swarms) await this.refused(swarm)
-    const summary = await Promise.all(swarms.map((swarm) => this.served(swarm)))
+    const summary = await Promise.all(swarms.map((swarm) => this.checkServed(swarm)))
     return `rejected without a passkey, served with one: ${summary.join(', ')}`
   }
 
@@ -133,27 +140,27 @@ class PasskeyRun {
   }
 
   private async refused(swarm: Swarm): Promise<void> {
-    const { seeder, places, from, content } = swarm
-    const before = await this.refusals()
+    const { seeder, peerHosts, from, content } = swarm
+    const before = await this.rejectionCount()
     const torrent = this.torrent(swarm, 'without', `${this.urlOf(seeder)}/announce`)
-    const program = this.crew.start(seeder, places[0], torrent, from, true)
+    const program = this.clientGroup.start(seeder, peerHosts[0], torrent, from, true)
     await this.until(
       `${seeder.name} is rejected without a passkey`,
       program,
-      async () => (await this.refusals()) > before,
+      async () => (await this.rejectionCount()) > before,
     )
     const peers = await this.peers(content)
     await program.stop()
     if (peers !== 0) throw new Error(`${seeder.name} is in the swarm without a passkey`)
   }
 
-  private async served(swarm: Swarm): Promise<string> {
-    const { seeder, leecher, places, from, content } = swarm
+  private async checkServed(swarm: Swarm): Promise<string> {
+    const { seeder, leecher, peerHosts, from, content } = swarm
     const own = await this.passkeyOf(seeder.name)
     const byUdp = BEP_41.includes(seeder.name)
     const url = byUdp ? `/announce?t=${own}` : `/t/${own}/announce`
     const first = this.torrent(swarm, 'seeder', `${this.urlOf(seeder)}${url}`)
-    const program = this.crew.start(seeder, places[0], first, from, true)
+    const program = this.clientGroup.start(seeder, peerHosts[0], first, from, true)
     await this.until(
       `${seeder.name} seeds with its passkey`,
       program,
@@ -162,7 +169,13 @@ class PasskeyRun {
     const to = join(this.options.folder, `to-${leecher.name}`)
     mkdirSync(to)
     const theirs = `http://${this.address}:${HTTP_PORT}/t/${await this.passkeyOf(leecher.name)}/announce`
-    const second = this.crew.start(leecher, places[1], this.torrent(swarm, 'leecher', theirs), to, false)
+    const second = this.clientGroup.start(
+      leecher,
+      peerHosts[1],
+      this.torrent(swarm, 'leecher', theirs),
+      to,
+      false,
+    )
     await this.until(`${leecher.name} downloads from ${seeder.name}`, second, () =>
       hasContent(join(to, content.name), content),
     )
@@ -171,7 +184,7 @@ class PasskeyRun {
 
   /** Address of the first replica, to which all clients announce. */
   private get address(): string {
-    return this.replicas.all[0]!.seat.address
+    return this.replicas.all[0]!.slot.address
   }
 
   private urlOf({ name }: Client): string {
@@ -191,7 +204,7 @@ class PasskeyRun {
   /**
    * Returns the number of announces and scrapes that the first replica rejected for lack of a valid passkey.
    */
-  private async refusals(): Promise<number> {
+  private async rejectionCount(): Promise<number> {
     const response = await fetch(`http://${this.address}:${HTTP_PORT}/stats`)
     const { udp, http } = (await response.json()) as Record<'udp' | 'http', { refusedPasskey: number }>
     return udp.refusedPasskey + http.refusedPasskey
@@ -208,10 +221,10 @@ class PasskeyRun {
   }
 
   /** Revokes a passkey and measures how long each replica keeps accepting it. */
-  async revoked(): Promise<string> {
+  async checkRevocation(): Promise<string> {
     const passkey = await this.passkeyOf('leaked')
-    const announce = async ({ seat }: Replica): Promise<string> => {
-      const url = `http://${seat.address}:${HTTP_PORT}/t/${passkey}${announcePath('leaked-leaked-leaked', 'numwant=0')}`
+    const announce = async ({ slot }: Replica): Promise<string> => {
+      const url = `http://${slot.address}:${HTTP_PORT}/t/${passkey}${announcePath('leaked-leaked-leaked', 'numwant=0')}`
       const reply = strictAnnounceReply(new Uint8Array(await (await fetch(url)).arrayBuffer()))
       return reply.kind === 'failure' ? reply.reason : ''
     }

@@ -40,7 +40,9 @@ test('switches replicas to certificates, to another CA and back to the network k
   const replicas = new Replicas(folder, HOSTS, true, ['--keepalive', `${KEEPALIVE_MS}ms`])
   const draining = new Set<Replica>()
   const ready = () =>
-    replicas.targets().filter(({ name, disturbed }) => !disturbed && !draining.has(replicas.named(name)))
+    replicas
+      .targets()
+      .filter(({ name, faultInjected }) => !faultInjected && !draining.has(replicas.named(name)))
   const users = new Users(client, ready, new Random(14), 100)
   t.after(async () => {
     users.stop()
@@ -83,12 +85,12 @@ test('switches replicas to certificates, to another CA and back to the network k
     await assertNoFailures(what, startMs)
   }
   const assertNoFailures = async (what: string, startMs: number): Promise<void> => {
-    const { silenceMs, answers } = users.report()
+    const { longestGapMs, responses } = users.report()
     await users.check()
     const { unanswered, faults } = users.report()
     const seconds = ((performance.now() - startMs) / 1000).toFixed(1)
     t.diagnostic(
-      `${what}: ${seconds} s, ${answers} answers, ${unanswered} unanswered, nobody answered for ${silenceMs.toFixed(0)} ms at most`,
+      `${what}: ${seconds} s, ${responses} responses, ${unanswered} requests without one, longest response gap ${longestGapMs.toFixed(0)} ms`,
     )
     assert.deepEqual([unanswered, faults], [0, []])
   }
@@ -107,11 +109,11 @@ test('switches replicas to certificates, to another CA and back to the network k
   const startMs = performance.now()
   users.mark()
   const starts = replicas.all.map(({ program }) => program)
-  certificates.believe(ours, others)
+  certificates.trust(ours, others)
   await waitForReloads(folder, 1)
   certificates.issue(others)
   await waitForReloads(folder, 2)
-  certificates.believe(others)
+  certificates.trust(others)
   await waitForReloads(folder, 3)
   await waitForConnections(BY_CERTIFICATE)
   assert.deepEqual(
@@ -126,7 +128,7 @@ test('switches replicas to certificates, to another CA and back to the network k
 
 /** Waits until every replica has logged this many certificate reloads. */
 const waitForReloads = (folder: string, changes: number): Promise<unknown> =>
-  until(`change ${changes} is in force`, TIMEOUT_MS, () => {
+  until(`change ${changes} is applied`, TIMEOUT_MS, () => {
     const read = NAMES.map((name) => readFileSync(join(folder, `${name}.log`), 'utf8'))
     return read.every((log) => log.split('replica TLS certificate reloaded').length > changes)
   })

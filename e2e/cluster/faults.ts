@@ -14,7 +14,7 @@ export type FaultContext = {
   /** Maximum time from the start of a partition until a lease granted before it expires. */
   readonly leaseMs: number
   /** Waits until all replicas serve again under one leader. */
-  healed(): Promise<void>
+  waitUntilRecovered(): Promise<void>
 }
 
 /** An injectable fault. `begin` injects it, it lasts for `holdMs`, and `end` recovers from it. */
@@ -27,10 +27,10 @@ export type Fault = {
 type Kind = {
   readonly weight: number
   /** True if the fault needs root and a network namespace per replica. */
-  readonly root?: boolean
+  readonly needsRoot?: boolean
   /** True if the fault is never combined with another. */
-  readonly alone?: boolean
-  make(context: FaultContext, pick: TargetPicker): Fault | undefined
+  readonly exclusive?: boolean
+  create(context: FaultContext, pick: TargetPicker): Fault | undefined
 }
 type TargetPicker = { take(leader: boolean): Replica | undefined; readonly leader: Replica | undefined }
 
@@ -65,12 +65,12 @@ function pause(context: FaultContext, pick: TargetPicker): Fault | undefined {
     text: `SIGSTOP ${role(pick, target)}`,
     holdMs: random.between(300, 8000),
     begin: async () => {
-      target.trouble = 'paused'
+      target.fault = 'paused'
       target.program.kill('SIGSTOP')
     },
     end: async () => {
       target.program.kill('SIGCONT')
-      target.trouble = undefined
+      target.fault = undefined
     },
   }
 }
@@ -82,25 +82,23 @@ function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const second = replicas.all.length >= 5 && random.chance(0.3) ? pick.take(false) : undefined
   const group = second === undefined ? [first] : [first, second]
   const direction = random.pick(['both', 'both', 'out', 'in'] as const)
-  const how = { both: 'in both directions', out: 'outbound', in: 'inbound' }[
-    direction
-  ]
+  const how = { both: 'in both directions', out: 'outbound', in: 'inbound' }[direction]
   return {
     text: `partition ${group.map((each) => role(pick, each)).join(' and ')} ${how}`,
     holdMs: random.between(2500, 9000),
     begin: async () => {
-      for (const each of group) each.trouble = 'cut'
+      for (const each of group) each.fault = 'cut'
       await replicas.cut(group, direction)
       // Without network namespaces, the replicas simulate the partition themselves. In both cases the
       // partitioned replicas must stop responding once their lease expires.
       const fromMs = performance.now() + context.leaseMs
       client.resetLag()
-      for (const each of group) client.history.silence(each.name, fromMs, GRACE_MS)
+      for (const each of group) client.history.requireNoResponses(each.name, fromMs, GRACE_MS)
     },
     end: async () => {
-      for (const each of group) client.history.silence(each.name, undefined)
+      for (const each of group) client.history.requireNoResponses(each.name, undefined)
       await replicas.cut(group, undefined)
-      for (const each of group) each.trouble = undefined
+      for (const each of group) each.fault = undefined
     },
   }
 }
@@ -108,17 +106,17 @@ function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
 function fullDisk(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { random, replicas } = context
   const target = pick.take(random.chance(0.6))
-  if (target === undefined || !target.seat.small) return undefined
+  if (target === undefined || !target.slot.small) return undefined
   return {
     text: `disk of ${role(pick, target)} full`,
     holdMs: random.between(1500, 6000),
     begin: async () => {
-      target.trouble = 'full'
+      target.fault = 'full'
       replicas.fill(target, true)
     },
     end: async () => {
       replicas.fill(target, false)
-      target.trouble = undefined
+      target.fault = undefined
     },
   }
 }
@@ -195,7 +193,7 @@ function rolling(context: FaultContext): Fault {
         // Keep it down until the other replicas have acknowledged a random number of announces.
         await context.client.acknowledged(random.below(200), TIMEOUT_MS)
         replicas.restart(each)
-        await context.healed()
+        await context.waitUntilRecovered()
       }
     },
     end: async () => {},
@@ -219,18 +217,18 @@ function joinAndRemove(context: FaultContext, pick: TargetPicker): Fault | undef
   const { replicas, random } = context
   const leaving = pick.take(random.chance(0.3))
   if (leaving === undefined) return undefined
-  const name = `n${++replicas.newcomers}`
+  const name = `n${++replicas.joinedCount}`
   return {
     text: `${name} joins, ${role(pick, leaving)} is removed`,
     holdMs: 0,
     begin: async () => {
       const joined = replicas.join(name)
       if (joined === undefined) throw new Error('no host is free for a new replica')
-      joined.trouble = 'leaving'
+      joined.fault = 'leaving'
       await memberReady(context, joined, '')
-      joined.trouble = undefined
+      joined.fault = undefined
       await remove(context, leaving)
-      await replicas.forget(leaving)
+      await replicas.destroy(leaving)
     },
     end: async () => {},
   }
@@ -241,7 +239,7 @@ function joinAndRemove(context: FaultContext, pick: TargetPicker): Fault | undef
  * can move and the removal is not forced.
  */
 export async function remove({ replicas }: { readonly replicas: Replicas }, leaving: Replica): Promise<void> {
-  leaving.trouble = 'leaving'
+  leaving.fault = 'leaving'
   let lastError = ''
   await until(`${leaving.name} is removed`, TIMEOUT_MS, async () => {
     const leader = (await replicas.leader()) ?? leaving
@@ -258,15 +256,15 @@ export async function remove({ replicas }: { readonly replicas: Replicas }, leav
 }
 
 export const FAULT_KINDS: Readonly<Record<string, Kind>> = {
-  kill: { weight: 6, make: kill },
-  pause: { weight: 3, make: pause },
-  cut: { weight: 5, make: cut },
-  full: { weight: 2, root: true, make: fullDisk },
-  lost: { weight: 2, alone: true, make: lostDisk },
-  all: { weight: 1, alone: true, make: killAll },
-  rolling: { weight: 1, alone: true, make: rolling },
-  transfer: { weight: 2, alone: true, make: transfer },
-  members: { weight: 2, alone: true, make: joinAndRemove },
+  kill: { weight: 6, create: kill },
+  pause: { weight: 3, create: pause },
+  cut: { weight: 5, create: cut },
+  full: { weight: 2, needsRoot: true, create: fullDisk },
+  lost: { weight: 2, exclusive: true, create: lostDisk },
+  all: { weight: 1, exclusive: true, create: killAll },
+  rolling: { weight: 1, exclusive: true, create: rolling },
+  transfer: { weight: 2, exclusive: true, create: transfer },
+  members: { weight: 2, exclusive: true, create: joinAndRemove },
 }
 
 /** Draws one fault, or sometimes two concurrent faults if the cluster has at least five replicas. */
@@ -291,22 +289,22 @@ export function drawFaults(
     },
   }
   const names = Object.keys(FAULT_KINDS).filter(
-    (name) => only.includes(name) && (replicas.hosts || FAULT_KINDS[name]!.root !== true),
+    (name) => only.includes(name) && (replicas.hosts || FAULT_KINDS[name]!.needsRoot !== true),
   )
   const faults: Fault[] = []
   for (let tries = 0; faults.length === 0 && tries < 50; tries++) {
     taken.length = 0
     const first = weighted(random, names)
-    const fault = FAULT_KINDS[first]!.make(context, pick)
+    const fault = FAULT_KINDS[first]!.create(context, pick)
     if (fault === undefined) continue
     faults.push(fault)
-    if (FAULT_KINDS[first]!.alone === true || tolerated < 2 || !random.chance(0.6)) continue
+    if (FAULT_KINDS[first]!.exclusive === true || tolerated < 2 || !random.chance(0.6)) continue
     // Never combine two partitions, because healing one would also heal the other.
     const compatible = names.filter(
-      (name) => FAULT_KINDS[name]!.alone !== true && (name !== 'cut' || first !== 'cut'),
+      (name) => FAULT_KINDS[name]!.exclusive !== true && (name !== 'cut' || first !== 'cut'),
     )
     const second =
-      compatible.length > 0 ? FAULT_KINDS[weighted(random, compatible)]!.make(context, pick) : undefined
+      compatible.length > 0 ? FAULT_KINDS[weighted(random, compatible)]!.create(context, pick) : undefined
     if (second !== undefined) faults.push(second)
   }
   return faults

@@ -65,7 +65,7 @@ type ClusterResult = ClusterRunResult & { readonly seed: number; readonly replic
 function report(suite: Suite, result: ClusterResult, { rate, only, certificates }: Options): void {
   const { seed, replicas, rounds, faults } = result
   const name = `${replicas} replicas, seed ${seed}`
-  print(`  ${result.answers} responses checked, ${result.acknowledged} announces acknowledged`)
+  print(`  ${result.responses} responses checked, ${result.acknowledged} announces acknowledged`)
   for (const [text, count] of Object.entries(result.errors)) print(`  ${count} error responses "${text}"`)
   if (faults.length > 0) {
     const flags = toFlags({ replicas, seed, rounds: rounds.length + 1, rate, only: only.join() })
@@ -94,7 +94,7 @@ await runSuite<Options>(command, {
         folder,
         sources,
         hosts: hosts.slice(0, replicas + SPARE),
-        alone: !suite.isolated,
+        onLoopback: !suite.isolated,
         rounds: options.rounds ?? ROUNDS_PER_CLUSTER,
         untilMs: timed ? performance.now() + Math.min(MAX_CLUSTER_MS, budgetMs) : Infinity,
         rate: options.rate,
@@ -102,13 +102,13 @@ await runSuite<Options>(command, {
         keepaliveMs: options.keepalive,
         certificates: options.certificates === true,
         keep: options.keep === true,
-        say: print,
+        print,
       })
       results.push({ ...result, seed, replicas })
       report(suite, results.at(-1)!, options)
       if (result.faults.length === 0 && !options.keep) rmSync(folder, { recursive: true, force: true })
     }
-    const gaps = results.flatMap(({ rounds }) => rounds.map(({ silenceMs }) => silenceMs / 1000))
+    const gaps = results.flatMap(({ rounds }) => rounds.map(({ longestGapMs }) => longestGapMs / 1000))
     print(
       `${gaps.length} rounds; longest gap at unaffected replicas: median ${median(gaps).toFixed(2)} s, max ${Math.max(0, ...gaps).toFixed(2)} s`,
     )

@@ -53,24 +53,24 @@ export type ClusterRunOptions = {
   readonly keep: boolean
   readonly hosts: readonly Host[]
   /** True if the hosts are loopback addresses instead of network namespaces. */
-  readonly alone: boolean
+  readonly onLoopback: boolean
   readonly sources: readonly string[]
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
 }
 
 export type Round = {
-  readonly what: string
+  readonly description: string
   readonly seconds: number
   /** Longest gap between responses at an unaffected replica, in milliseconds. `silent` names that replica. */
-  readonly silenceMs: number
-  readonly silent: string
+  readonly longestGapMs: number
+  readonly longestGapReplica: string
   /** Number of unanswered requests to unaffected replicas. */
   readonly unanswered: number
-  readonly healedMs: number
+  readonly recoveredMs: number
 }
 export type ClusterRunResult = {
   readonly rounds: Round[]
-  readonly answers: number
+  readonly responses: number
   readonly acknowledged: number
   readonly errors: Record<string, number>
   readonly faults: readonly string[]
@@ -80,21 +80,30 @@ export type ClusterRunResult = {
 const NAMES = ['r', 'n'].flatMap((letter) => Array.from({ length: 100 }, (_, i) => `${letter}${i}`))
 
 export async function runCluster(options: ClusterRunOptions): Promise<ClusterRunResult> {
-  const { seed, folder, say } = options
+  const { seed, folder, print } = options
   mkdirSync(folder, { recursive: true })
   const leaseMs = leaseOf(options.keepaliveMs)
   const history = new History(TORRENTS, leaseMs)
   const client = new ClusterClient(history, seed)
   const keepalive = ['--keepalive', `${options.keepaliveMs}ms`, '--missed', String(MISSED)]
-  const certified = options.certificates
+  const usesCertificates = options.certificates
     ? [
         ...new ReplicaCertificates(folder, NAMES, createCertificateAuthority('replicas', 30)).options,
         '--replica-tls=required',
       ]
     : []
-  const replicas = new Replicas(folder, options.hosts, options.alone, [...keepalive, ...certified])
+  const replicas = new Replicas(folder, options.hosts, options.onLoopback, [
+    ...keepalive,
+    ...usesCertificates,
+  ])
   const random = new Random(seed)
-  const context: FaultContext = { replicas, client, random, leaseMs, healed: () => healed(replicas, client) }
+  const context: FaultContext = {
+    replicas,
+    client,
+    random,
+    leaseMs,
+    waitUntilRecovered: () => healed(replicas, client),
+  }
   const load = new Load(client, random.fork(), {
     boundMs: leaseMs + 100,
     perSecond: (targets) => options.rate * targets,
@@ -109,7 +118,7 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
     load.start()
     await client.acknowledged(ACKS_BETWEEN_ROUNDS, HEAL_MS)
     while (rounds.length < options.rounds && performance.now() < options.untilMs) {
-      const round = await runRound(context, options.only, rounds.length + 1, say)
+      const round = await runRound(context, options.only, rounds.length + 1, print)
       rounds.push(round)
       await check(client, replicas)
       if (history.faultCount > 0) break
@@ -127,31 +136,33 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
     if (faults.length > 0 || options.keep) writeFileSync(join(folder, 'history.jsonl'), client.lines())
     if (faults.length > 0) {
       faults.push(
-        ...replicas.all.map(({ name }) => `last log line of ${name}: ${logTail(join(folder, `${name}.log`), 1)}`),
+        ...replicas.all.map(
+          ({ name }) => `last log line of ${name}: ${logTail(join(folder, `${name}.log`), 1)}`,
+        ),
       )
     }
     await replicas.end()
   }
   const { checked, acknowledged, errors } = history
-  return { rounds, answers: checked, acknowledged, errors: Object.fromEntries(errors), faults }
+  return { rounds, responses: checked, acknowledged, errors: Object.fromEntries(errors), faults }
 }
 
 async function runRound(
   context: FaultContext,
   only: readonly string[],
   number: number,
-  say: (line: string) => void,
+  print: (line: string) => void,
 ): Promise<Round> {
   const { replicas, client } = context
   const leader = await until('a leader', HEAL_MS, () => replicas.leader())
   const faults = drawFaults(context, leader, only)
-  const what = faults.map(({ text }) => text).join('; ')
-  client.note({ round: number, what })
+  const description = faults.map(({ text }) => text).join('; ')
+  client.note({ round: number, description })
   const startMs = performance.now()
-  client.resetHeard()
+  client.resetStats()
   const touched = new Set<string>()
   const note = (): void => {
-    for (const { name, trouble } of replicas.all) if (trouble !== undefined) touched.add(name)
+    for (const { name, fault } of replicas.all) if (fault !== undefined) touched.add(name)
   }
   const watch = setInterval(note, 20)
   try {
@@ -159,7 +170,7 @@ async function runRound(
     note()
     assertNoneExited(replicas)
     const recoveredMs = performance.now()
-    await context.healed()
+    await context.waitUntilRecovered()
     const now = performance.now()
     const untouched = replicas.all.map(({ name }) => name).filter((name) => !touched.has(name))
     // A rolling restart affects every replica. In that case, measure the gaps over the whole cluster.
@@ -168,25 +179,25 @@ async function runRound(
     let worst = { ms: 0, name: '' }
     let unanswered = 0
     for (const name of others) {
-      const { longestMs, lastMs, unanswered: lost } = client.heardOf(name)
+      const { longestMs, lastMs, unanswered: lost } = client.statsOf(name)
       const ms = Math.max(longestMs, performance.now() - lastMs)
       if (ms > worst.ms) worst = { ms, name }
       unanswered += lost
     }
     const round = {
-      what,
+      description,
       seconds: (now - startMs) / 1000,
-      silenceMs: worst.ms,
-      silent: worst.name,
+      longestGapMs: worst.ms,
+      longestGapReplica: worst.name,
       unanswered,
-      healedMs: now - recoveredMs,
+      recoveredMs: now - recoveredMs,
     }
-    say(
-      `  ${number}. ${what}: longest response gap at other replicas ${(worst.ms / 1000).toFixed(2)} s (${worst.name}), ${unanswered} requests without a response, healthy after ${(round.healedMs / 1000).toFixed(1)} s`,
+    print(
+      `  ${number}. ${description}: longest response gap at other replicas ${(worst.ms / 1000).toFixed(2)} s (${worst.name}), ${unanswered} requests without a response, healthy after ${(round.recoveredMs / 1000).toFixed(1)} s`,
     )
     return round
   } catch (error) {
-    throw new Error(`${what}: ${(error as Error).message}`, { cause: error })
+    throw new Error(`${description}: ${(error as Error).message}`, { cause: error })
   } finally {
     clearInterval(watch)
   }
@@ -196,9 +207,9 @@ async function one(fault: Fault, client: ClusterClient): Promise<void> {
   client.note({ fault: fault.text, holdMs: fault.holdMs })
   await fault.begin()
   await sleep(fault.holdMs)
-  client.note({ mending: fault.text })
+  client.note({ recovering: fault.text })
   await fault.end()
-  client.note({ mended: fault.text })
+  client.note({ recovered: fault.text })
 }
 
 /** Waits until all replicas serve under one leader and each has responded to a client since this call. */
@@ -206,13 +217,13 @@ async function healed(replicas: Replicas, client: ClusterClient): Promise<void> 
   const since = performance.now()
   await until('all replicas respond again', HEAL_MS, async () => {
     assertNoneExited(replicas)
-    const answered = replicas.all.every(({ name }) => client.heardOf(name).lastMs > since)
+    const answered = replicas.all.every(({ name }) => client.statsOf(name).lastMs > since)
     return answered && (await serving(replicas))
   }).catch(async (error: Error) => {
     const states = await Promise.all(
       replicas.all.map(async (replica) => {
         const status = await replicas.status(replica)
-        const ago = ((performance.now() - client.heardOf(replica.name).lastMs) / 1000).toFixed(1)
+        const ago = ((performance.now() - client.statsOf(replica.name).lastMs) / 1000).toFixed(1)
         return `${replica.name}: ${status?.state ?? 'no status'}, ${status?.raft?.role ?? ''} of leader ${status?.raft?.leaderId ?? 0}, last response ${ago} s ago`
       }),
     )
@@ -240,7 +251,7 @@ async function scrape(
   for (let i = 0; i < TRIES; i++) {
     const makeRequest = (sentMs: number) =>
       ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }) as const
-    if ((await client.ask(makeRequest, target, client.addresses[0]!)) !== undefined) return
+    if ((await client.request(makeRequest, target, client.addresses[0]!)) !== undefined) return
   }
   client.history.fail(`${target.name} does not respond to scrapes although the cluster is healthy`)
 }
@@ -252,7 +263,7 @@ async function listAllPeers(client: ClusterClient, target: ReplicaEndpoint, torr
     const peer = history.peersOf(torrent).find((each) => each.waiting === 0 && history.isPresent(each, now))
     if (peer === undefined) return
     const makeRequest = (sentMs: number) => announce(target.name, peer, EVENT_NONE, NUM_WANT_ALL, sentMs)
-    if ((await client.ask(makeRequest, target, peer.address)) !== undefined) return
+    if ((await client.request(makeRequest, target, peer.address)) !== undefined) return
   }
   history.fail(`${target.name} does not respond to announces although the cluster is healthy`)
 }

@@ -49,8 +49,8 @@ const command = suiteCommand(
   )
   .addOption(seedOption())
 
-const isSeeding = async ({ remote }: RunningAgent): Promise<boolean> =>
-  (await remote.list()).torrents[0]!.state === 'seeding'
+const isSeeding = async ({ client }: RunningAgent): Promise<boolean> =>
+  (await client.list()).torrents[0]!.state === 'seeding'
 
 /** Runs all rounds and returns a summary. Throws if the download stalls, is corrupt or repeats too much. */
 async function download({ rounds, megabytes, seed }: Options, folder: string): Promise<string> {
@@ -65,15 +65,15 @@ async function download({ rounds, megabytes, seed }: Options, folder: string): P
   const content = await makeContent(join(sender.downloads, 'content'), 'content', bytes, seed)
   const torrent = join(folder, 'content.torrent')
   writeTorrent(torrent, content, ['http://nobody.invalid/announce'])
-  const infoHash = await sender.remote.add(torrent)
+  const infoHash = await sender.client.add(torrent)
   await until('the sender is seeding', FLOW_MS, () => isSeeding(sender))
   const tap = await CountingProxy.open(HOST, senderPort)
 
   const restartMs: number[] = []
   const start = async (): Promise<RunningAgent> => {
     const agent = await startAgent({ home: join(folder, 'killed'), flags })
-    await agent.remote.add(torrent)
-    await agent.remote.ask({ command: 'add-peers', torrent: infoHash, peers: [`${HOST}:${tap.port}`] })
+    await agent.client.add(torrent)
+    await agent.client.request({ command: 'add-peers', torrent: infoHash, peers: [`${HOST}:${tap.port}`] })
     return agent
   }
   let agent = await start()
@@ -100,10 +100,11 @@ async function download({ rounds, megabytes, seed }: Options, folder: string): P
     if ((kills + 1) % 10 === 0)
       process.stdout.write(`${kills + 1} kills: ${(tap.bytes / 1e6).toFixed(0)} MB sent\n`)
   }
-  await agent.remote.ask({ command: 'settings', down: null })
+  await agent.client.request({ command: 'settings', down: null })
   await until('the download completes', END_MS, () => isSeeding(agent))
   tap.close()
-  if ((await sha256Of(join(agent.downloads, 'content'))) !== content.sha256) throw new Error('the downloaded file differs from the original')
+  if ((await sha256Of(join(agent.downloads, 'content'))) !== content.sha256)
+    throw new Error('the downloaded file differs from the original')
   for (const one of [agent, sender]) await one.program.stop()
   const twiceBytes = tap.bytes - bytes - lostBytes
   const maxBytes = bytes * MAX_DUPLICATE_FRACTION + kills * IN_FLIGHT_BYTES

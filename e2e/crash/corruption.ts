@@ -28,19 +28,19 @@ const IO_ERROR = 'exit code 74'
 const EXIT_TIMEOUT_MS = 30_000
 
 export type DamageResult = {
-  tried: number
+  attempts: number
   /** Number of starts that were refused with an explanation. */
-  refused: number
+  rejected: number
   /** Number of starts that served with no data lost. */
-  whole: number
+  intact: number
   faults: string[]
-  byKind: Record<string, { refused: number; whole: number }>
+  byKind: Record<string, { rejected: number; intact: number }>
 }
 
 type Damage = {
   readonly kind: string
   readonly file: string
-  readonly what: string
+  readonly description: string
   apply(path: string): void
 }
 
@@ -69,7 +69,7 @@ function plan(folder: string, count: number, random: Random): Damage[] {
     list.push({
       kind: 'flipped byte',
       file,
-      what: `bit ${bit} of byte ${at} of ${size}`,
+      description: `bit ${bit} of byte ${at} of ${size}`,
       apply: (path) => flip(path, at, bit),
     })
   }
@@ -80,14 +80,14 @@ function plan(folder: string, count: number, random: Random): Damage[] {
     list.push({
       kind: 'cut tail',
       file: newestLog,
-      what: `last ${cut} of ${size} bytes`,
+      description: `last ${cut} of ${size} bytes`,
       apply: (path) => truncateSync(path, size - cut),
     })
     const garbage = Buffer.from(Array.from({ length: 1 + random.below(64) }, () => random.below(256)))
     list.push({
       kind: 'torn unsynced tail',
       file: newestLog,
-      what: `${garbage.length} bytes after the end`,
+      description: `${garbage.length} bytes after the end`,
       apply: (path) => appendFileSync(path, garbage),
     })
   }
@@ -109,47 +109,57 @@ function flip(path: string, at: number, bit: number): void {
  */
 export async function damageRuns(
   setup: TrackerSetup,
-  witness: JoinRecorder,
+  recorder: JoinRecorder,
   random: Random,
   count: number,
   print: (line: string) => void,
 ): Promise<DamageResult> {
-  const result: DamageResult = { tried: 0, refused: 0, whole: 0, faults: [], byKind: {} }
-  await leaveTail(setup, witness, random)
+  const result: DamageResult = { attempts: 0, rejected: 0, intact: 0, faults: [], byKind: {} }
+  await leaveTail(setup, recorder, random)
   for (const damage of plan(setup.dataDir, count, random)) {
     const dataDir = join(setup.folder, 'damaged')
     rmSync(dataDir, { recursive: true, force: true })
     cpSync(setup.dataDir, dataDir, { recursive: true, preserveTimestamps: true })
     damage.apply(join(dataDir, damage.file))
-    const kind = (result.byKind[damage.kind] ??= { refused: 0, whole: 0 })
-    const verdict = await checkStart({ ...setup, dataDir }, witness)
-    result.tried++
-    if (verdict === 'refused' || verdict === 'whole') {
+    const kind = (result.byKind[damage.kind] ??= { rejected: 0, intact: 0 })
+    const verdict = await checkStart({ ...setup, dataDir }, recorder)
+    result.attempts++
+    if (verdict === 'rejected' || verdict === 'intact') {
       result[verdict]++
       kind[verdict]++
-      if (damage.kind === 'torn unsynced tail' && verdict === 'refused')
-        result.faults.push(`the tracker rejected a torn tail that was never synced: ${damage.file}, ${damage.what}`)
-    } else result.faults.push(`${damage.kind} in ${damage.file}, ${damage.what}: ${verdict}`)
-    if (result.tried % 10 === 0)
-      print(`corruption test ${result.tried}: ${result.refused} rejected, ${result.whole} served without loss`)
+      if (damage.kind === 'torn unsynced tail' && verdict === 'rejected')
+        result.faults.push(
+          `the tracker rejected a torn tail that was never synced: ${damage.file}, ${damage.description}`,
+        )
+    } else result.faults.push(`${damage.kind} in ${damage.file}, ${damage.description}: ${verdict}`)
+    if (result.attempts % 10 === 0)
+      print(
+        `corruption test ${result.attempts}: ${result.rejected} rejected, ${result.intact} served without loss`,
+      )
   }
   return result
 }
 
-async function checkStart(setup: TrackerSetup, witness: JoinRecorder): Promise<'refused' | 'whole' | string> {
+async function checkStart(
+  setup: TrackerSetup,
+  recorder: JoinRecorder,
+): Promise<'rejected' | 'intact' | string> {
   const tracker = startAt(setup)
   try {
     await trackerReady(tracker)
     const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
-    const faults = await witness.check(client)
+    const faults = await recorder.check(client)
     client.close()
-    return faults.length === 0 ? 'whole' : `the tracker served wrong data in ${faults.length} cases: ${faults[0]!.what}`
+    return faults.length === 0
+      ? 'intact'
+      : `the tracker served wrong data in ${faults.length} cases: ${faults[0]!.what}`
   } catch (error) {
     if (!(error instanceof ProgramEnded)) return (error as Error).message
     await until('the tracker exits', EXIT_TIMEOUT_MS, () => tracker.program.ended())
     const lastLines = logTail(tracker.program.log, 3)
-    if (tracker.program.ended() !== IO_ERROR) return `the tracker ended with ${tracker.program.ended()}: ${lastLines}`
-    return lastLines.length > 0 ? 'refused' : 'the tracker refused to start without giving a reason'
+    if (tracker.program.ended() !== IO_ERROR)
+      return `the tracker ended with ${tracker.program.ended()}: ${lastLines}`
+    return lastLines.length > 0 ? 'rejected' : 'the tracker refused to start without giving a reason'
   } finally {
     tracker.program.kill('SIGKILL')
     await tracker.program.stop()

@@ -30,33 +30,33 @@ export const tryMountTmpfs = (folder: string): boolean => {
 export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<string[]> {
   const seen: string[] = []
   const tracker = startAt(setup)
-  const witness = new JoinRecorder(TORRENTS, 77, SOURCE)
-  const ballast = join(mounted, 'ballast')
+  const recorder = new JoinRecorder(TORRENTS, 77, SOURCE)
+  const filler = join(mounted, 'ballast')
   try {
     await trackerReady(tracker)
     const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
     const joinOne = (): Promise<unknown> =>
-      witness.join(client, Math.floor(witness.answeredJoins / 100) % TORRENTS, REQUEST_TIMEOUT_MS)
+      recorder.join(client, Math.floor(recorder.acknowledgedJoins / 100) % TORRENTS, REQUEST_TIMEOUT_MS)
     for (let i = 0; i < 200; i++) await joinOne()
-    seen.push(`${witness.answeredJoins} joins acknowledged before the disk was full`)
-    writeFileSync(ballast, Buffer.alloc(0))
-    fill(ballast, mounted)
+    seen.push(`${recorder.acknowledgedJoins} joins acknowledged before the disk was full`)
+    writeFileSync(filler, Buffer.alloc(0))
+    fill(filler, mounted)
     const refusal = await until('the tracker rejects joins on a full disk', FILL_MS, async () => {
       const response = await joinOne()
       return typeof response === 'string' ? response : undefined
     })
     seen.push(`disk full: joins get the error "${refusal}"`)
-    const refresh = await witness.announce(
+    const refresh = await recorder.announce(
       client,
       0,
-      [...witness.answered[0]!][0]!,
+      [...recorder.answered[0]!][0]!,
       EVENT_NONE,
       10,
       REQUEST_TIMEOUT_MS,
     )
     if (typeof refresh !== 'object') throw new Error(`a refresh on a full disk got ${refresh ?? 'nothing'}`)
     seen.push('refreshes are still served')
-    rmSync(ballast)
+    rmSync(filler)
     await until(
       'joins succeed again after space is freed',
       HEAL_MS,
@@ -70,16 +70,16 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
     try {
       await trackerReady(afterwards)
       const second = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
-      const faults = await witness.check(second)
+      const faults = await recorder.check(second)
       second.close()
       if (faults.length > 0) throw new Error(`after a kill -9: ${faults[0]!.what}`)
-      seen.push(`all ${witness.answeredJoins} acknowledged joins survived a kill -9`)
+      seen.push(`all ${recorder.acknowledgedJoins} acknowledged joins survived a kill -9`)
     } finally {
       await afterwards.program.stop()
     }
     return seen
   } finally {
-    rmSync(ballast, { force: true })
+    rmSync(filler, { force: true })
     tracker.program.kill('SIGKILL')
     await tracker.program.stop()
   }

@@ -41,7 +41,7 @@ async function killAndDamage(suite: Suite, setup: TrackerSetup, options: Options
   const recorder = new JoinRecorder(TORRENTS, options.seed, SOURCE)
   const rounds = options.only.includes('kill') ? options.rounds : 3
   const survived = await suite.scenario('kill -9', async () => {
-    const { failed, answeredJoins, cutOff, restartMs } = await crashRounds(
+    const { failed, acknowledgedJoins, interrupted, restartMs } = await crashRounds(
       setup,
       recorder,
       random,
@@ -49,13 +49,13 @@ async function killAndDamage(suite: Suite, setup: TrackerSetup, options: Options
       print,
     )
     if (failed !== undefined) throw new Error(failed)
-    return `${rounds} rounds, ${answeredJoins} joins acknowledged, ${cutOff} interrupted, median restart ${median(restartMs).toFixed(0)} ms`
+    return `${rounds} rounds, ${acknowledgedJoins} joins acknowledged, ${interrupted} interrupted, median restart ${median(restartMs).toFixed(0)} ms`
   })
   if (!survived || !options.only.includes('damage')) return
   await suite.scenario('damage', async () => {
     const { byKind, faults } = await damageRuns(setup, recorder, random, options.damage, print)
-    for (const [kind, { refused, whole }] of Object.entries(byKind))
-      print(`${kind}: ${refused} rejected with a reason, ${whole} served without loss`)
+    for (const [kind, { rejected, intact }] of Object.entries(byKind))
+      print(`${kind}: ${rejected} rejected with a reason, ${intact} served without loss`)
     if (faults.length > 0) throw new Error(faults.join('\n'))
   })
 }

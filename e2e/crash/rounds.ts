@@ -23,7 +23,7 @@ export type TrackerSetup = {
   readonly dataDir: string
   readonly udpPort: number
   readonly httpPort: number
-  readonly more?: readonly string[]
+  readonly extraFlags?: readonly string[]
 }
 
 /**
@@ -37,7 +37,7 @@ export const startAt = (setup: TrackerSetup): Tracker =>
     udpPort: setup.udpPort,
     httpPort: setup.httpPort,
     hosts: [SOURCE],
-    more: toFlags({
+    extraFlags: toFlags({
       // A join that is treated as a flood may get a response without being stored.
       'flood-threshold': 0,
       'allow-private-ips': 'on',
@@ -48,14 +48,14 @@ export const startAt = (setup: TrackerSetup): Tracker =>
       'snapshot-log-size': '1MiB',
       // At capacity a join gets a response but is not stored, which would look like data loss.
       memory: '512MiB',
-    }).concat(setup.more ?? []),
+    }).concat(setup.extraFlags ?? []),
   })
 
 export type RoundsResult = {
   rounds: number
-  answeredJoins: number
+  acknowledgedJoins: number
   /** Number of joins in flight when the process died. They may or may not have been stored. */
-  cutOff: number
+  interrupted: number
   faults: Violation[]
   restartMs: number[]
   failed: string | undefined
@@ -65,15 +65,15 @@ export type Random = { below(n: number): number }
 
 export async function crashRounds(
   setup: TrackerSetup,
-  witness: JoinRecorder,
+  recorder: JoinRecorder,
   random: Random,
   rounds: number,
   print: (line: string) => void,
 ): Promise<RoundsResult> {
   const result: RoundsResult = {
     rounds: 0,
-    answeredJoins: 0,
-    cutOff: 0,
+    acknowledgedJoins: 0,
+    interrupted: 0,
     faults: [],
     restartMs: [],
     failed: undefined,
@@ -87,7 +87,7 @@ export async function crashRounds(
       await trackerReady(tracker)
       result.restartMs.push(performance.now() - begin)
       client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
-      const faults = await witness.check(client)
+      const faults = await recorder.check(client)
       result.faults.push(...faults)
       if (faults.length > 0) {
         result.failed = `after ${round} kills: ${faults
@@ -97,12 +97,12 @@ export async function crashRounds(
         return result
       }
       // The last start only verifies the data.
-      if (round < rounds) result.cutOff += await killUnderLoad(tracker, client, witness, random)
+      if (round < rounds) result.interrupted += await killUnderLoad(tracker, client, recorder, random)
       client.close()
       result.rounds = round
-      result.answeredJoins = witness.answeredJoins
+      result.acknowledgedJoins = recorder.acknowledgedJoins
       if (round % 10 === 0)
-        print(`round ${round} of ${rounds}: ${witness.answeredJoins} acknowledged joins, none lost`)
+        print(`round ${round} of ${rounds}: ${recorder.acknowledgedJoins} acknowledged joins, none lost`)
     }
   } catch (error) {
     result.failed = `round ${result.rounds + 1}: ${(error as Error).message}\n${logTail(join(setup.folder, 'tracker.log'))}`
@@ -117,12 +117,12 @@ export async function crashRounds(
  * Starts and kills the tracker once more, so that the newest log file ends with recently acknowledged
  * changes.
  */
-export async function leaveTail(setup: TrackerSetup, witness: JoinRecorder, random: Random): Promise<void> {
+export async function leaveTail(setup: TrackerSetup, recorder: JoinRecorder, random: Random): Promise<void> {
   const tracker = startAt(setup)
   try {
     await trackerReady(tracker)
     const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
-    await killUnderLoad(tracker, client, witness, random)
+    await killUnderLoad(tracker, client, recorder, random)
     client.close()
   } finally {
     tracker.program.kill('SIGKILL')
@@ -131,11 +131,11 @@ export async function leaveTail(setup: TrackerSetup, witness: JoinRecorder, rand
 }
 
 /** Returns a torrent whose swarm has room for another peer, or undefined if all are full. */
-function pickOpenTorrent(witness: JoinRecorder, random: Random): number | undefined {
-  const from = random.below(witness.torrents)
-  for (let i = 0; i < witness.torrents; i++) {
-    const torrent = (from + i) % witness.torrents
-    if (!witness.isFull(torrent)) return torrent
+function pickOpenTorrent(recorder: JoinRecorder, random: Random): number | undefined {
+  const from = random.below(recorder.torrents)
+  for (let i = 0; i < recorder.torrents; i++) {
+    const torrent = (from + i) % recorder.torrents
+    if (!recorder.isFull(torrent)) return torrent
   }
   return undefined
 }
@@ -144,7 +144,7 @@ function pickOpenTorrent(witness: JoinRecorder, random: Random): number | undefi
 async function killUnderLoad(
   tracker: Tracker,
   client: UdpClient,
-  witness: JoinRecorder,
+  recorder: JoinRecorder,
   random: Random,
 ): Promise<number> {
   let running = true
@@ -153,9 +153,9 @@ async function killUnderLoad(
   const enough = Promise.withResolvers<void>()
   const joining = async (): Promise<void> => {
     while (running) {
-      const torrent = pickOpenTorrent(witness, random)
+      const torrent = pickOpenTorrent(recorder, random)
       if (torrent === undefined) return
-      const response = await Promise.race([witness.join(client, torrent, JOIN_MS), dead])
+      const response = await Promise.race([recorder.join(client, torrent, JOIN_MS), dead])
       if (response === undefined) cutOff++
       if (--left === 0) enough.resolve()
     }

@@ -36,7 +36,7 @@ async function endThread(setup: TrackerSetup, index: number): Promise<string | u
     udpPort: setup.udpPort,
     httpPort: setup.httpPort,
     hosts: [SOURCE],
-    more: ['--udp-workers', '1', '--memory', '64MiB'],
+    extraFlags: ['--udp-workers', '1', '--memory', '64MiB'],
   })
   const program = startProgram([command[0]!, '--inspect=127.0.0.1:0', ...command.slice(1)], { log })
   try {
@@ -56,7 +56,8 @@ async function endThread(setup: TrackerSetup, index: number): Promise<string | u
     if (end === 'exit code 0')
       throw new Error(`thread "${worker.title}" ended, but the process exited with code 0`)
     const logText = logTail(log, 4)
-    if (!/thread|ended|worker|exit/i.test(logText)) throw new Error(`the log gives no reason for the exit: ${logText}`)
+    if (!/thread|ended|worker|exit/i.test(logText))
+      throw new Error(`the log gives no reason for the exit: ${logText}`)
     const seconds = ((performance.now() - begin) / 1000).toFixed(1)
     return `${worker.title}: the process ended within ${seconds} s, ${end}: ${reason(logText)}`
   } finally {
@@ -69,9 +70,9 @@ async function endThread(setup: TrackerSetup, index: number): Promise<string | u
 function reason(logText: string): string {
   for (const line of logText.split('\n').reverse()) {
     try {
-      const { level, msg, error, err, why } = JSON.parse(line) as Record<string, unknown>
+      const { level, msg, error, err, why, reason } = JSON.parse(line) as Record<string, unknown>
       if (level === 'error' || level === 'fatal')
-        return [msg, why, error, err].filter((w) => typeof w === 'string').join(': ')
+        return [msg, why, reason, error, err].filter((w) => typeof w === 'string').join(': ')
     } catch {}
   }
   return logText.split('\n').at(-1) ?? ''

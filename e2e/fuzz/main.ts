@@ -73,7 +73,7 @@ class TargetRunner {
   cases = 0
   milliseconds = 0
   /** The first failure, with its input. */
-  found: string | null = null
+  failure: string | null = null
 
   constructor(target: FuzzTarget, seed: number) {
     this.target = target
@@ -81,7 +81,7 @@ class TargetRunner {
   }
 
   /** Runs one slice of cases, up to `maxCases` in total. Stops at the first failure. */
-  play(maxCases: number): void {
+  run(maxCases: number): void {
     const { target, random } = this
     const begin = performance.now()
     try {
@@ -90,7 +90,7 @@ class TargetRunner {
     } catch (error) {
       const { last } = target
       const shown = typeof last === 'string' ? JSON.stringify(last) : Buffer.from(last).toString('hex')
-      this.found = `case ${this.cases}: ${(error as Error).stack}\nby ${shown}`
+      this.failure = `case ${this.cases}: ${(error as Error).stack}\nby ${shown}`
     }
     this.milliseconds += performance.now() - begin
   }
@@ -99,19 +99,19 @@ class TargetRunner {
 /** Runs the targets round-robin until each has run `maxCases` cases or `endMs` is reached. */
 function play(suite: Suite, runners: readonly TargetRunner[], maxCases: number, endMs: number): void {
   let [turns, warm, lastProgressMs] = [0, 0, performance.now()]
-  const isActive = (one: TargetRunner): boolean => one.found === null && one.cases < maxCases
+  const isActive = (one: TargetRunner): boolean => one.failure === null && one.cases < maxCases
   while (runners.some(isActive) && performance.now() < endMs) {
-    for (const one of runners) if (isActive(one) && performance.now() < endMs) one.play(maxCases)
+    for (const one of runners) if (isActive(one) && performance.now() < endMs) one.run(maxCases)
     if (++turns === WARM_TURNS) warm = heap()
     if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) continue
     lastProgressMs = performance.now()
     process.stdout.write(`  so far ${Math.min(maxCases, turns * SLICE)} cases each\n`)
   }
   const grown = warm === 0 ? 0 : heap() - warm
-  for (const { target, cases, milliseconds, found } of runners) {
+  for (const { target, cases, milliseconds, failure } of runners) {
     const rate = ((cases / Math.max(1, milliseconds)) * 1000).toFixed(0)
-    if (found === null && cases > 0) suite.pass(target.name, `: ${cases} cases, ${rate}/s`)
-    else suite.fail(target.name, found ?? 'the time limit was reached before the first case of this target')
+    if (failure === null && cases > 0) suite.pass(target.name, `: ${cases} cases, ${rate}/s`)
+    else suite.fail(target.name, failure ?? 'the time limit was reached before the first case of this target')
   }
   if (runners.some(isActive)) print(`  the time limit was reached before ${maxCases} cases`)
   if (grown > MAX_HEAP_GROWTH_BYTES) suite.fail('memory', `the heap grew by ${grown} bytes`)

@@ -45,7 +45,7 @@ export async function fuzzSocket(
     udpPort: ports.udp,
     httpPort: ports.http,
     hosts: [HOST],
-    more: ['--allow-private-ips', 'on', '--memory', '64MiB', '--udp-workers', '1'],
+    extraFlags: ['--allow-private-ips', 'on', '--memory', '64MiB', '--udp-workers', '1'],
   })
   const result: SocketResult = { sent: 0, seen: [], faults: [] }
   const sources: Source[] = []
@@ -79,7 +79,8 @@ export async function fuzzSocket(
     const grew = (name: string): number => (after.udp[name] ?? 0) - (before.udp[name] ?? 0)
     result.seen.push(`${grew('received')} datagrams received, ${grew('responses')} responses sent`)
     result.seen.push(MUST_GROW.map((name) => `${name} ${grew(name)}`).join(', '))
-    for (const name of MUST_GROW) if (!(grew(name) > 0)) result.faults.push(`the counter ${name} did not increase`)
+    for (const name of MUST_GROW)
+      if (!(grew(name) > 0)) result.faults.push(`the counter ${name} did not increase`)
     await checkValidClient(ports.udp, result)
   } finally {
     for (const { socket } of sources) socket.close()
@@ -89,7 +90,7 @@ export async function fuzzSocket(
   return result
 }
 
-type Source = { socket: Socket; id: bigint; kept: Uint8Array }
+type Source = { socket: Socket; id: bigint; lastDatagram: Uint8Array }
 
 /**
  * Opens a source socket. It takes its connection ID from the responses to the valid connects in the traffic.
@@ -99,7 +100,7 @@ async function openSource(address: string, port: number): Promise<Source> {
   socket.bind(0, address)
   await once(socket, 'listening')
   socket.on('error', () => {})
-  const source: Source = { socket, id: 0n, kept: new Uint8Array(16) }
+  const source: Source = { socket, id: 0n, lastDatagram: new Uint8Array(16) }
   socket.on('message', (message) => {
     const response = decodeUdpResponse(message, 4)
     if (response.kind === 'connect') source.id = response.connectionId
@@ -120,14 +121,14 @@ function sendOne(sources: Source[], random: Random, port: number): void {
       bytes = randomBytes(random, random.below(64))
       break
     case 1:
-      bytes = source.kept
+      bytes = source.lastDatagram
       break
     case 2:
       bytes = randomBytes(random, 1500 + random.below(2500))
       break
     case 3:
       bytes = base
-      source.kept = base
+      source.lastDatagram = base
       break
     default:
       bytes = mutateBytes(random, base, MAX_DATAGRAM_BYTES)
@@ -137,14 +138,15 @@ function sendOne(sources: Source[], random: Random, port: number): void {
 
 async function checkValidClient(port: number, result: SocketResult): Promise<void> {
   const client = await UdpClient.open(HOST, port, '127.0.0.3')
-  const witness = new JoinRecorder(4, 4242, '127.0.0.3')
+  const recorder = new JoinRecorder(4, 4242, '127.0.0.3')
   // Allow extra attempts, because the tracker's receive buffer may still be full and drop a datagram.
-  for (let i = 0; i < 24 && witness.answeredJoins < 8; i++) await witness.join(client, i % 4, 1000)
-  const faults = await witness.check(client)
+  for (let i = 0; i < 24 && recorder.acknowledgedJoins < 8; i++) await recorder.join(client, i % 4, 1000)
+  const faults = await recorder.check(client)
   client.close()
-  if (witness.answeredJoins < 8)
-    result.faults.push(`after fuzzing, a valid client got ${witness.answeredJoins} of 8 responses`)
-  for (const fault of faults) result.faults.push(`after fuzzing, a valid client got a wrong response: ${fault.what}`)
+  if (recorder.acknowledgedJoins < 8)
+    result.faults.push(`after fuzzing, a valid client got ${recorder.acknowledgedJoins} of 8 responses`)
+  for (const fault of faults)
+    result.faults.push(`after fuzzing, a valid client got a wrong response: ${fault.what}`)
   result.seen.push('a valid client is served after fuzzing')
 }
 

@@ -5,7 +5,7 @@
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { wholeNumber } from '@skep/cli/command.ts'
-import { findContenders, OURS } from '@skep/load/bench/agent/clients.ts'
+import { findClients, SKEP } from '@skep/load/bench/agent/clients.ts'
 import { makeContent } from '@skep/load/bench/agent/content.ts'
 import { BENCH_ADDRESS, makeNetwork } from '@skep/load/bench/agent/network.ts'
 import { openTracker } from '@skep/load/bench/agent/tracker.ts'
@@ -20,7 +20,7 @@ const FIRST_PORT = 7000
 /** The `--quick` subset, which runs on every change: one behavior per kind of harm. */
 const QUICK = ['garbage', 'garbage-64', 'huge-message', 'out-of-range', 'metadata'] as const
 /** Behaviors that send wrong data, which could be mistaken for valid content. */
-const LIARS = ['garbage', 'garbage-64', 'unasked'] as const
+const METADATA_BEHAVIORS = ['garbage', 'garbage-64', 'unasked'] as const
 
 const ALL = [...HOSTILE_BEHAVIORS, NAMES]
 
@@ -40,13 +40,13 @@ const command = suiteCommand(
     128,
   )
 
-const rowOf = ({ way, moved, wasted, banned, left, failed, does }: Trial): string[] => [
-  way,
-  fixed(moved?.megabytesPerSecond ?? Number.NaN, 0),
+const rowOf = ({ behavior, transfer, wasted, banned, stillConnected, failed, does }: Trial): string[] => [
+  behavior,
+  fixed(transfer?.megabytesPerSecond ?? Number.NaN, 0),
   fixed(100 * (wasted ?? Number.NaN)),
   fixed(banned ?? Number.NaN, 0),
-  fixed(left ?? Number.NaN, 0),
-  fixed((moved?.anonymousBytes ?? Number.NaN) / 1e6, 0),
+  fixed(stillConnected ?? Number.NaN, 0),
+  fixed((transfer?.anonymousBytes ?? Number.NaN) / 1e6, 0),
   failed === undefined ? 'ok' : 'FAILED',
   failed ?? does,
 ]
@@ -54,33 +54,33 @@ const HEAD = ['peers', 'MB/s', '% wasted', 'banned', 'still connected', 'MB of m
 
 async function run(suite: Suite, { only, quick, size }: Options): Promise<void> {
   makeNetwork()
-  const { contenders, missing } = await findContenders([OURS])
-  const ours = contenders[0]
+  const { clients, missing } = await findClients([SKEP])
+  const ours = clients[0]
   if (ours === undefined) throw new Error(missing.join(', '))
   const folder = suite.folder
   const trials: Trial[] = []
   const tracker = await openTracker(BENCH_ADDRESS)
   try {
     let port = FIRST_PORT
-    const world = { folder, tracker, nextPort: () => port++ }
+    const context = { folder, tracker, nextPort: () => port++ }
     mkdirSync(join(folder, 'content'))
     const content = makeContent(join(folder, 'content'), 'file.bin', size * 2 ** 20, PIECE_BYTES, tracker.url)
     const note = (trial: Trial): Trial => {
-      if (trial.failed === undefined) suite.pass(trial.way, `: ${trial.does}`)
-      else suite.fail(trial.way, trial.failed)
+      if (trial.failed === undefined) suite.pass(trial.behavior, `: ${trial.does}`)
+      else suite.fail(trial.behavior, trial.failed)
       trials.push(trial)
       return trial
     }
-    const { moved } = note(await trialWithHonestPeer(world, ours, content, undefined))
+    const { transfer } = note(await trialWithHonestPeer(context, ours, content, undefined))
     const behaviors = only ?? (quick === true ? QUICK : ALL)
     for (const way of behaviors)
       note(
         way === NAMES
-          ? await pathTraversalTrial(world, ours)
-          : await trialWithHonestPeer(world, ours, content, way, moved),
+          ? await pathTraversalTrial(context, ours)
+          : await trialWithHonestPeer(context, ours, content, way, transfer),
       )
-    for (const way of LIARS.filter((one) => behaviors.includes(one)))
-      note(await trialWithoutHonestPeer(world, ours, content, way))
+    for (const way of METADATA_BEHAVIORS.filter((one) => behaviors.includes(one)))
+      note(await trialWithoutHonestPeer(context, ours, content, way))
   } finally {
     tracker.close()
     // The content is in memory by default, so do not keep it after a failure.

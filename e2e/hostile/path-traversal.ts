@@ -4,10 +4,10 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
-import { CONTROL_PORT_OFFSET, type Contender } from '@skep/load/bench/agent/clients.ts'
+import { type BenchClient, CONTROL_PORT_OFFSET } from '@skep/load/bench/agent/clients.ts'
 import type { Content } from '@skep/load/bench/agent/content.ts'
 import { startClient, startSimulatedPeers, type TransferContext } from '@skep/load/bench/agent/transfer.ts'
-import { Remote } from '@skep/testing/harness/agent-client.ts'
+import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { Trial } from './trials.ts'
 
@@ -51,38 +51,44 @@ function contentOf(folder: string, paths: readonly (readonly string[])[], announ
   return { ...fields, pieceHashes, infoHash, torrent, folder }
 }
 
-export async function pathTraversalTrial(world: TransferContext, ours: Contender): Promise<Trial> {
-  const result = { way: NAMES, does: 'torrents with files called ../../x, /tmp/x and the like' }
-  const { url } = world.tracker
-  const content = contentOf(join(world.folder, 'odd'), WINDOWS_PATHS, url)
-  const [at, port] = [world.nextPort(), world.nextPort()]
-  const seeder = await startSimulatedPeers(world, content, {
-    way: 'honest',
+export async function pathTraversalTrial(context: TransferContext, ours: BenchClient): Promise<Trial> {
+  const result = { behavior: NAMES, does: 'torrents with files called ../../x, /tmp/x and the like' }
+  const { url } = context.tracker
+  const content = contentOf(join(context.folder, 'odd'), WINDOWS_PATHS, url)
+  const [at, port] = [context.nextPort(), context.nextPort()]
+  const seeder = await startSimulatedPeers(context, content, {
+    behavior: 'honest',
     count: 1,
     dial: '',
     number: 1,
     port: at,
   })
-  const { server, place } = await startClient(world, ours, [content], { number: LEECHER, port })
+  const { server, setAddress } = await startClient(context, ours, [content], { number: LEECHER, port })
   try {
-    const remote = await Remote.open(place.address, port + CONTROL_PORT_OFFSET, join(place.home, 'data'))
+    const remote = await AgentClient.open(
+      setAddress.address,
+      port + CONTROL_PORT_OFFSET,
+      join(setAddress.home, 'data'),
+    )
     const accepted: string[] = []
     for (const [i, path] of ESCAPING_PATHS.entries()) {
-      const { torrent } = contentOf(join(world.folder, `outside-${i}`), [path], url)
+      const { torrent } = contentOf(join(context.folder, `outside-${i}`), [path], url)
       await remote.addSource(torrent).then(
         () => accepted.push(path.join('/')),
         () => {},
       )
     }
     remote.close()
-    const timeout = new Promise<string>((done) => setTimeout(done, TIMEOUT_MS, 'the download did not finish').unref())
+    const timeout = new Promise<string>((done) =>
+      setTimeout(done, TIMEOUT_MS, 'the download did not finish').unref(),
+    )
     const hash = Buffer.from(content.infoHash).toString('hex')
-    const ended = await Promise.race([world.tracker.complete(port, hash), server.exited, timeout])
+    const ended = await Promise.race([context.tracker.complete(port, hash), server.exited, timeout])
     if (typeof ended === 'string') return { ...result, failed: ended }
-    const written = readdirSync(world.folder, { recursive: true, encoding: 'utf8' })
+    const written = readdirSync(context.folder, { recursive: true, encoding: 'utf8' })
       .filter((path) => path.includes(MARK))
-      .map((path) => join(world.folder, path))
-    const outside = written.filter((path) => relative(place.folder, path).startsWith('..'))
+      .map((path) => join(context.folder, path))
+    const outside = written.filter((path) => relative(setAddress.folder, path).startsWith('..'))
     if (existsSync(join('/tmp', MARK))) outside.push(join('/tmp', MARK))
     const bytes = readFileSync(join(content.folder, content.name))
     const right = written.filter((path) => bytes.includes(readFileSync(path))).length

@@ -6,7 +6,7 @@ import { hash } from 'node:crypto'
 import { closeSync, existsSync, openSync, readSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type ClientSetup, CONTROL_PORT_OFFSET, type Contender } from '@skep/load/bench/agent/clients.ts'
+import { type BenchClient, type ClientSetup, CONTROL_PORT_OFFSET } from '@skep/load/bench/agent/clients.ts'
 import type { Content } from '@skep/load/bench/agent/content.ts'
 import {
   startClient,
@@ -15,7 +15,7 @@ import {
   type TransferResult,
   transfer,
 } from '@skep/load/bench/agent/transfer.ts'
-import { Remote } from '@skep/testing/harness/agent-client.ts'
+import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { BEHAVIORS } from '@skep/testing/harness/peers/behaviors.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 
@@ -29,42 +29,42 @@ const PEERS_PER_BEHAVIOR = 3
 const MAX_WASTED = 0.02
 /** Maximum increase in peak memory over a run without hostile peers, in bytes. */
 const MAX_EXTRA_MEMORY = 48e6
-const ALONE_MS = 4000
+const WITHOUT_HONEST_PEER_MS = 4000
 const LEECHER = 2
 
 export type Trial = {
-  readonly way: string
+  readonly behavior: string
   readonly does: string
   readonly failed: string | undefined
-  readonly moved?: TransferResult
+  readonly transfer?: TransferResult
   /** Wasted bytes as a fraction of the content. */
   readonly wasted?: number
   readonly banned?: number
   /** Number of hostile peers still connected at the end. */
-  readonly left?: number
+  readonly stillConnected?: number
 }
 
 export const HOSTILE_BEHAVIORS = Object.keys(BEHAVIORS).filter((way) => way !== HONEST)
 
-type Seen = { wasted: number; banned: number; left: number }
+type AgentStats = { wasted: number; banned: number; stillConnected: number }
 
-const remoteOf = ({ address, port, home }: ClientSetup): Promise<Remote> =>
-  Remote.open(address, port + CONTROL_PORT_OFFSET, join(home, 'data'))
+const remoteOf = ({ address, port, home }: ClientSetup): Promise<AgentClient> =>
+  AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(home, 'data'))
 
-async function readAgentStats(place: ClientSetup, content: Content): Promise<Seen> {
+async function readAgentStats(place: ClientSetup, content: Content): Promise<AgentStats> {
   const response = await fetch(`http://${place.address}:${place.port + CONTROL_PORT_OFFSET}/metrics`)
   const text = await response.text()
   const value = (name: string): number =>
     Number(new RegExp(`^skep_agent_${name} (\\S+)`, 'm').exec(text)?.[1])
   const remote = await remoteOf(place)
   const torrent = Buffer.from(content.infoHash).toString('hex')
-  const { peers = [] } = await remote.ask({ command: 'show', torrent, parts: ['peers'] })
+  const { peers = [] } = await remote.request({ command: 'show', torrent, parts: ['peers'] })
   remote.close()
   return {
     wasted: value('wasted_bytes_total') / content.bytes,
     banned: value('banned_peers_total'),
     // The hostile peers are the second simulated group, in 10.99.2.0/24.
-    left: peers.filter(({ peer }) => peer.startsWith('10.99.2.')).length,
+    stillConnected: peers.filter(({ peer }) => peer.startsWith('10.99.2.')).length,
   }
 }
 
@@ -73,40 +73,45 @@ async function readAgentStats(place: ClientSetup, content: Content): Promise<See
  * result. If `way` is undefined, this run is the baseline.
  */
 export async function trialWithHonestPeer(
-  world: TransferContext,
-  ours: Contender,
+  context: TransferContext,
+  ours: BenchClient,
   whole: Content,
-  way: string | undefined,
+  behavior: string | undefined,
   undisturbed?: TransferResult,
 ): Promise<Trial> {
-  const { does, gone, banned, magnet, dht } =
-    way === undefined ? { does: 'no hostile peers' } : BEHAVIORS[way]!(HONEST_RATE)
+  const { description, mustDisconnect, mustBan, magnet, dht } =
+    behavior === undefined ? { description: 'no hostile peers' } : BEHAVIORS[behavior]!(HONEST_RATE)
   const client =
     dht === true ? { ...ours, command: (p: ClientSetup) => [...ours.command(p), '--dht', 'on'] } : ours
-  const link = magnetLink({ infoHashV1: whole.infoHash, infoHashV2: null, trackers: [world.tracker.url] })
+  const link = magnetLink({ infoHashV1: whole.infoHash, infoHashV2: null, trackers: [context.tracker.url] })
   const content = magnet === true ? { ...whole, magnet: link } : whole
-  const played = [
-    { way: HONEST, count: 1, rate: HONEST_RATE },
-    ...(way === undefined ? [] : [{ way, count: PEERS_PER_BEHAVIOR }]),
+  const simulatedPeers = [
+    { behavior: HONEST, count: 1, rate: HONEST_RATE },
+    ...(behavior === undefined ? [] : [{ behavior, count: PEERS_PER_BEHAVIOR }]),
   ]
-  const result = { way: way ?? 'none', does }
-  let seen: Seen | undefined
+  const result = { behavior: behavior ?? 'none', does: description }
+  let seen: AgentStats | undefined
   try {
-    const shape = { seeders: 0, leechers: 1, played }
-    const moved = await transfer(world, client, content, shape, async (place) => {
+    const shape = { seeders: 0, leechers: 1, simulatedPeers }
+    const moved = await transfer(context, client, content, shape, async (place) => {
       seen = await readAgentStats(place, content)
     })
-    const { wasted, left } = seen!
+    const { wasted, stillConnected } = seen!
     const extraMemory = moved.anonymousBytes - (undisturbed ?? moved).anonymousBytes
     const faults = [
       wasted > MAX_WASTED && `${(100 * wasted).toFixed(1)} % wasted`,
-      gone === true && left > 0 && `${left} hostile peers are still connected`,
-      banned === true &&
+      mustDisconnect === true && stillConnected > 0 && `${stillConnected} hostile peers are still connected`,
+      mustBan === true &&
         seen!.banned < PEERS_PER_BEHAVIOR &&
         `only ${seen!.banned} of ${PEERS_PER_BEHAVIOR} banned`,
       extraMemory > MAX_EXTRA_MEMORY && `${(extraMemory / 1e6).toFixed(0)} MB more memory`,
     ].filter((fault) => fault !== false)
-    return { ...result, moved, ...seen!, failed: faults.length === 0 ? undefined : faults.join(', ') }
+    return {
+      ...result,
+      transfer: moved,
+      ...seen!,
+      failed: faults.length === 0 ? undefined : faults.join(', '),
+    }
   } catch (error) {
     return { ...result, ...seen, failed: (error as Error).message }
   }
@@ -114,31 +119,31 @@ export async function trialWithHonestPeer(
 
 /** Runs a download with only hostile peers. Every piece that the agent reports having must be correct. */
 export async function trialWithoutHonestPeer(
-  world: TransferContext,
-  ours: Contender,
+  context: TransferContext,
+  ours: BenchClient,
   content: Content,
-  way: string,
+  behavior: string,
 ): Promise<Trial> {
-  const result = { way: `only ${way}`, does: BEHAVIORS[way]!(HONEST_RATE).does }
-  world.tracker.forget()
-  const [at, port] = [world.nextPort(), world.nextPort()]
+  const result = { behavior: `only ${behavior}`, does: BEHAVIORS[behavior]!(HONEST_RATE).description }
+  context.tracker.forget()
+  const [at, port] = [context.nextPort(), context.nextPort()]
   const dial = `10.99.0.${LEECHER}:${port}`
-  const bad = await startSimulatedPeers(world, content, {
-    way,
+  const bad = await startSimulatedPeers(context, content, {
+    behavior,
     count: PEERS_PER_BEHAVIOR,
     dial,
     number: 1,
     port: at,
   })
-  const { server, place } = await startClient(world, ours, [content], { number: LEECHER, port })
+  const { server, setAddress } = await startClient(context, ours, [content], { number: LEECHER, port })
   try {
-    await sleep(ALONE_MS)
+    await sleep(WITHOUT_HONEST_PEER_MS)
     if (!server.alive()) return { ...result, failed: await server.exited }
-    const remote = await remoteOf(place)
+    const remote = await remoteOf(setAddress)
     const torrent = Buffer.from(content.infoHash).toString('hex')
-    const { pieces } = await remote.ask({ command: 'show', torrent, parts: ['pieces'] })
-    const wrong = wrongPieces(content, place.folder, Buffer.from(pieces?.have ?? '', 'base64'))
-    const seen = await readAgentStats(place, content)
+    const { pieces } = await remote.request({ command: 'show', torrent, parts: ['pieces'] })
+    const wrong = wrongPieces(content, setAddress.folder, Buffer.from(pieces?.have ?? '', 'base64'))
+    const seen = await readAgentStats(setAddress, content)
     remote.close()
     return { ...result, ...seen, failed: wrong === 0 ? undefined : `${wrong} corrupt pieces were accepted` }
   } catch (error) {

@@ -30,12 +30,12 @@ export type ApiServer = {
   readonly kubeconfig: string
   readonly tools: KubeTools
   /** Sends a request directly, without kubectl. Returns the status code and the JSON response. */
-  ask(
+  request(
     method: string,
     path: string,
     body: string,
     contentType: string,
-  ): Promise<{ code: number; answer: Record<string, unknown> }>
+  ): Promise<{ code: number; response: Record<string, unknown> }>
   /** Runs kubectl and returns its exit code, stdout and stderr. Never rejects. */
   kubectl(args: readonly string[], input?: string): Promise<{ code: number; out: string; err: string }>
   stop(): void
@@ -93,13 +93,13 @@ export async function startApiServer(): Promise<ApiServer> {
     key: readFileSync(join(folder, 'admin.key')),
     rejectUnauthorized: false,
   }
-  const ask: ApiServer['ask'] = async (method, path, body, contentType) => {
+  const ask: ApiServer['request'] = async (method, path, body, contentType) => {
     const outgoing = request({ ...credentials, host: '127.0.0.1', port: secure, method, path })
     outgoing.setHeader('content-type', contentType)
     outgoing.end(body)
     const [response] = (await once(outgoing, 'response')) as [IncomingMessage]
     const text = Buffer.concat(await response.toArray()).toString('utf8')
-    return { code: response.statusCode ?? 0, answer: JSON.parse(text) }
+    return { code: response.statusCode ?? 0, response: JSON.parse(text) }
   }
   try {
     await until('the API server is ready', START_MS, async () => {
@@ -110,7 +110,7 @@ export async function startApiServer(): Promise<ApiServer> {
     stop()
     throw error
   }
-  return { kubeconfig, tools, ask, kubectl, stop }
+  return { kubeconfig, tools, request: ask, kubectl, stop }
 }
 
 async function certificates(folder: string): Promise<void> {

@@ -16,12 +16,12 @@ const KINDS: Readonly<Record<string, { kind: string; plural: string }>> = {
 }
 
 /** Returns `taken` if the request was accepted, or else one validation error per line. */
-async function describeResult(pending: ReturnType<ApiServer['ask']>): Promise<string> {
-  const { code, answer } = await pending
+async function describeResult(pending: ReturnType<ApiServer['request']>): Promise<string> {
+  const { code, response } = await pending
   if (code < 300) return 'taken'
-  const { causes = [] } = (answer.details ?? {}) as { causes?: { field?: string; message: string }[] }
+  const { causes = [] } = (response.details ?? {}) as { causes?: { field?: string; message: string }[] }
   const lines = causes.map(({ field, message }) => `${field ?? ''}: ${message}`)
-  return lines.length > 0 ? lines.join('\n') : String(answer.message)
+  return lines.length > 0 ? lines.join('\n') : String(response.message)
 }
 
 const at = (object: unknown, path: string): unknown =>
@@ -40,7 +40,7 @@ describe('a real API server', async () => {
   after(() => server?.stop())
 
   test('accepts valid specs, and rejects invalid ones with a message that names the field', async () => {
-    const { ask } = server
+    const { request } = server
     await runCases(join(import.meta.dirname, 'testdata/specs.txt'), ({ command, args, options, input }) => {
       const name = options.get('name') ?? 't'
       const own = '/apis/skep.dev/v1alpha1/namespaces/default'
@@ -48,7 +48,7 @@ describe('a real API server', async () => {
       const kind = KINDS[command]
       if (kind !== undefined)
         return describeResult(
-          ask(
+          request(
             'PATCH',
             `${own}/${kind.plural}/${name}?fieldManager=test&force=true&fieldValidation=Strict${dry}`,
             `apiVersion: skep.dev/v1alpha1\nkind: ${kind.kind}\nmetadata: {name: ${name}}\nspec: ${input || '{}'}\n`,
@@ -59,13 +59,13 @@ describe('a real API server', async () => {
       const merge = 'application/merge-patch+json'
       if (command === 'born') {
         const status = { clusterID: '0123456789abcdef0123456789abcdef', ...JSON.parse(input) }
-        return describeResult(ask('PATCH', `${cluster}/status`, JSON.stringify({ status }), merge))
+        return describeResult(request('PATCH', `${cluster}/status`, JSON.stringify({ status }), merge))
       }
       if (command === 'scale')
-        return describeResult(ask('PATCH', `${cluster}/scale`, `{"spec":{"replicas":${args[0]}}}`, merge))
+        return describeResult(request('PATCH', `${cluster}/scale`, `{"spec":{"replicas":${args[0]}}}`, merge))
       assert.equal(command, 'get')
-      return ask('GET', cluster, '', merge).then(({ answer }) =>
-        args.map((path) => `${path} ${JSON.stringify(at(answer, path))}`).join('\n'),
+      return request('GET', cluster, '', merge).then(({ response }) =>
+        args.map((path) => `${path} ${JSON.stringify(at(response, path))}`).join('\n'),
       )
     })
   })

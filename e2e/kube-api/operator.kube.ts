@@ -55,7 +55,7 @@ const FULL_SPEC = {
 describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   let server: ApiServer
   let api: LiveApi
-  let world: ReconcileContext
+  let context: ReconcileContext
   const stop = new AbortController()
   const errors: string[] = []
 
@@ -73,7 +73,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       onError: (message) => errors.push(message),
     })
     api.run(stop.signal)
-    world = {
+    context = {
       api,
       members: {} as ReconcileContext['members'],
       nowMs: () => Date.now(),
@@ -112,12 +112,12 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   ] as const)
     test(`${name}: one reconcile creates all objects, and they show no drift`, async () => {
       const resource = await create(name, spec)
-      const first = await reconcile(world, 'default', name)
+      const first = await reconcile(context, 'default', name)
       assert.equal(first?.plan.step.kind, 'apply')
       assert.equal(first?.wroteStatus, true)
       const seen = await until(async () => {
         const now = await observe(
-          world,
+          context,
           api.cached('TrackerCluster', 'default', name) as unknown as TrackerCluster,
         )
         return now.stale === null ? now : null

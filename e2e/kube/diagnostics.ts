@@ -13,12 +13,12 @@ const COMMAND_TIMEOUT_MS = 20_000
 export async function dump(
   target: Target,
   folder: string,
-  why: string,
+  reason: string,
   report: Report | undefined,
 ): Promise<string> {
   mkdirSync(folder, { recursive: true })
   const write = (name: string, text: string): void => writeFileSync(join(folder, name), text)
-  write('why.txt', `${why}\n`)
+  write('why.txt', `${reason}\n`)
   if (report !== undefined) write('users.json', JSON.stringify(report, null, 2))
   const capture = async (name: string, ...args: string[]): Promise<void> => {
     const done = await target.kubectl(['-n', NAMESPACE, ...args], { timeoutMs: COMMAND_TIMEOUT_MS })

@@ -89,7 +89,7 @@ type Options = {
   seed: number
   nodes: number
   from: string
-  patience: number
+  timeoutFactor: number
   keep?: true
   state?: string
   json?: string
@@ -108,7 +108,7 @@ const command = suiteCommand(
   .option('--nodes <n>', 'Number of nodes in the test cluster.', wholeNumber(1, 9), 3)
   .option('--from <version>', 'Release, tag or commit that the upgrade scenarios start from.', LATEST_RELEASE)
   .option('--state <directory>', 'Use the test cluster that --keep left, and leave it running.')
-  .option('--patience <factor>', 'Multiply all timeouts, for a busy machine.', numberIn(1, 20), 1)
+  .option('--timeout-factor <n>', 'Multiply all timeouts, for a busy machine.', numberIn(1, 20), 1)
   .option('--image <repository:tag>', 'Image that an external cluster can pull. kind does not need it.')
   .option('--next-image <repository:tag>', 'Second image for rollouts on an external cluster.')
   .option('--json <file>', 'Write the results and events to this file.')
@@ -116,26 +116,26 @@ const command = suiteCommand(
 
 /** Adds `create` to the selection unless every selected scenario installs its own cluster (`alone`). */
 const withCluster = (chosen: readonly Scenario[]): readonly Scenario[] => {
-  const needed = chosen.some(({ alone }) => alone !== true)
+  const needed = chosen.some(({ installsOwnCluster }) => installsOwnCluster !== true)
   return SCENARIOS.filter((one) => chosen.includes(one) || (one === create && needed))
 }
 
 /** Runs one scenario. On failure it dumps diagnostics and gives the cluster time to recover. */
-async function runOne(suite: Suite, scenario: Scenario, world: ScenarioContext): Promise<boolean> {
+async function runOne(suite: Suite, scenario: Scenario, context: ScenarioContext): Promise<boolean> {
   const { name } = scenario
-  world.scenario = name
+  context.scenario = name
   print(`--- ${name}: ${scenario.what}`)
   const run = async (): Promise<void> => {
-    await withTimeout('the scenario', scaledTimeout(scenario.minutes) * 60_000, scenario.run(world))
-    await scenario.end?.(world)
+    await withTimeout('the scenario', scaledTimeout(scenario.minutes) * 60_000, scenario.run(context))
+    await scenario.end?.(context)
   }
   const passed = await suite.scenario(name, run, async (error) => {
-    const report = await world.outside?.report().catch(() => undefined)
-    return `see ${await dump(world.target, join(suite.folder, name), error.stack ?? error.message, report)}`
+    const report = await context.externalClients?.report().catch(() => undefined)
+    return `see ${await dump(context.target, join(suite.folder, name), error.stack ?? error.message, report)}`
   })
   if (passed) return true
-  if (scenario.end !== undefined) await scenario.end(world).catch((error: Error) => print(error.message))
-  else if (world.outside !== undefined) await waitUntilHealthy(world, 3, 60).catch(() => {})
+  if (scenario.end !== undefined) await scenario.end(context).catch((error: Error) => print(error.message))
+  else if (context.externalClients !== undefined) await waitUntilHealthy(context, 3, 60).catch(() => {})
   return false
 }
 
@@ -144,7 +144,7 @@ function skip(suite: Suite, scenario: Scenario, target: Target, keep: boolean): 
   const { name } = scenario
   if (suite.failed.includes(create.name)) print(`skipped ${name}: the cluster could not be created`)
   else if (scenario === uninstall && keep) print(`skipped ${name}: the cluster is kept`)
-  else if (scenario.lab && target.lab === undefined)
+  else if (scenario.needsTestCluster && target.lab === undefined)
     missing('test-cluster', `${name} needs control of the nodes`)
   else return false
   return true
@@ -152,9 +152,9 @@ function skip(suite: Suite, scenario: Scenario, target: Target, keep: boolean): 
 
 async function run(suite: Suite, options: Options): Promise<'skipped' | undefined> {
   const { only, full, seed, nodes, state, image, nextImage } = options
-  setTimeoutFactor(options.patience)
+  setTimeoutFactor(options.timeoutFactor)
   const keep = options.keep === true || state !== undefined
-  let chosen = SCENARIOS.filter(({ name, usual }) => only?.includes(name) ?? (full || usual))
+  let chosen = SCENARIOS.filter(({ name, inDefaultTier }) => only?.includes(name) ?? (full || inDefaultTier))
   const omitted = SCENARIOS.filter((one) => !chosen.includes(one)).map(({ name }) => name)
   // .ci/run copies this line to its summary.
   if (only === undefined && !full) print(`only with --full: scenarios ${omitted.join(', ')}`)
@@ -164,29 +164,29 @@ async function run(suite: Suite, options: Options): Promise<'skipped' | undefine
     chosen = chosen.filter((one) => !UPGRADE_SCENARIOS.includes(one))
   }
   const from = upgrades ? options.from : undefined
-  const target = await openTarget({ nodes, keep, state, image, nextImage, from, say: print })
+  const target = await openTarget({ nodes, keep, state, image, nextImage, from, print })
   if ('missing' in target) {
     missing('kubernetes', target.missing)
     return 'skipped'
   }
   const rows: EventRow[] = []
-  const world: ScenarioContext = {
+  const context: ScenarioContext = {
     target,
     random: new Random(seed),
-    say: print,
+    print,
     rows,
-    outside: undefined,
+    externalClients: undefined,
     scenario: '',
   }
   const results: Result[] = []
   for (const scenario of withCluster(chosen)) {
-    const passed = skip(suite, scenario, target, keep) ? undefined : await runOne(suite, scenario, world)
+    const passed = skip(suite, scenario, target, keep) ? undefined : await runOne(suite, scenario, context)
     results.push({
       scenario: scenario.name,
       outcome: passed === undefined ? 'skipped' : passed ? 'passed' : 'failed',
     })
   }
-  world.outside?.stop()
+  context.externalClients?.stop()
   printEvents(rows)
   if (options.json !== undefined)
     writeFileSync(options.json, JSON.stringify({ seed, results, rows }, null, 2))
@@ -200,11 +200,11 @@ async function run(suite: Suite, options: Options): Promise<'skipped' | undefine
 }
 
 function printEvents(rows: readonly EventRow[]): void {
-  const cells = rows.map(({ scenario, event, tookMs, silenceMs, worstMs, unanswered, note }) => [
+  const cells = rows.map(({ scenario, event, durationMs, longestGapMs, maxLatencyMs, unanswered, note }) => [
     scenario,
     event,
-    (tookMs / 1000).toFixed(1),
-    ...[silenceMs, worstMs, unanswered].map((n) => n.toFixed(0)),
+    (durationMs / 1000).toFixed(1),
+    ...[longestGapMs, maxLatencyMs, unanswered].map((n) => n.toFixed(0)),
     note,
   ])
   const align = EVENT_HEAD.map((_, i) => (i >= 2 && i <= 5 ? 'right' : 'left'))

@@ -36,20 +36,20 @@ const ensure = (holds: boolean, what: string): void => {
 
 class Lan {
   readonly replicas: Replicas
-  readonly askers: readonly GroupClientProcess[]
+  readonly clients: readonly GroupClientProcess[]
   /** Sidecar processes by name. Also holds the replica with the wrong key. */
   private readonly sidecars = new Map<string, Program>()
   private readonly folder: string
   private readonly client: Host
-  readonly stranger: Host
+  readonly wrongKeyHost: Host
 
   constructor(folder: string, hosts: readonly Host[]) {
-    const [client, stranger, ...seats] = hosts as [Host, Host, ...Host[]]
+    const [client, wrongKeyHost, ...slots] = hosts as [Host, Host, ...Host[]]
     this.folder = folder
     this.client = client
-    this.stranger = stranger
-    this.replicas = new Replicas(folder, seats, false, ['--prefer-highest', 'off'])
-    this.askers = [
+    this.wrongKeyHost = wrongKeyHost
+    this.replicas = new Replicas(folder, slots, false, ['--prefer-highest', 'off'])
+    this.clients = [
       startGroupClient(client.enter, client.address4),
       startGroupClient(client.enter, client.address6, { group: GROUP_6 }),
     ]
@@ -57,7 +57,7 @@ class Lan {
 
   begin(): void {
     this.replicas.begin(3)
-    for (const { name, seat } of this.replicas.all) this.startSidecar(name, seat.host, this.replicas.keyFile)
+    for (const { name, slot } of this.replicas.all) this.startSidecar(name, slot.host, this.replicas.keyFile)
   }
 
   /**
@@ -67,7 +67,7 @@ class Lan {
   startSidecar(name: string, host: Host, keyFile: string, control = host.address4): void {
     const command = ['multicast', '--network-key-file', keyFile, '--control', `${control}:8169`]
     const program = startProgram(
-      skepCommand([...command, '--health-host', '0.0.0.0'], { before: host.enter }),
+      skepCommand([...command, '--health-host', '0.0.0.0'], { commandPrefix: host.enter }),
       { log: join(this.folder, `sidecar-${name}.log`) },
     )
     this.sidecars.set(name, program)
@@ -78,16 +78,16 @@ class Lan {
   }
 
   /** Starts a replica that tries to join with the given key. */
-  startStranger(keyFile: string, join: string): void {
-    const { address4, enter } = this.stranger
+  startReplicaWithKey(keyFile: string, join: string): void {
+    const { address4, enter } = this.wrongKeyHost
     const { program } = startTracker({
-      dataDir: this.file('stranger'),
-      log: this.file('stranger.log'),
-      before: enter,
+      dataDir: this.file('wrong-key'),
+      log: this.file('wrong-key.log'),
+      commandPrefix: enter,
       hosts: [address4],
       udpPort: 6969,
       httpPort: 8168,
-      more: [
+      extraFlags: [
         ...['--name', 'r9', '--network-key-file', keyFile, '--join', join, '--memory', '64MiB'],
         ...['--replica-address', `${address4}:5560`, '--control-host', address4, '--control-port', '8169'],
       ],
@@ -115,23 +115,26 @@ class Lan {
 
   /** Runs `skep` with these arguments on the client host. */
   command(...words: readonly string[]): { readonly status: number | null; readonly stdout: string } {
-    const [first = '', ...args] = skepCommand(words, { before: this.client.enter })
+    const [first = '', ...args] = skepCommand(words, { commandPrefix: this.client.enter })
     return spawnSync(first, args, { encoding: 'utf8' })
   }
 
   /** Observes a fault-free period. Every request must get exactly one response, from the leader's sidecar. */
-  async quiet(): Promise<void> {
+  async checkFaultFree(): Promise<void> {
     const leader = await this.leader()
     // Excuse the requests that were sent while there was no leader.
-    await Promise.all(this.askers.map((asker) => reportOf(asker, 'excused')))
+    await Promise.all(this.clients.map((client) => reportOf(client, 'excused')))
     await sleep(QUIET_MS)
-    for (const [i, asker] of this.askers.entries()) {
-      const report = await reportOf(asker)
-      const { host } = leader.seat
-      const by = Object.keys(report.by).join(', ')
-      ensure(report.asked >= QUIET_MS / 400, `only ${report.asked} requests were sent`)
-      ensure(report.never === 0, `requests without a response: ${JSON.stringify(report)}`)
-      ensure(by === (i === 0 ? host.address4 : host.address6), `${leader.name} is the leader, but ${by} responds`)
+    for (const [i, client] of this.clients.entries()) {
+      const report = await reportOf(client)
+      const { host } = leader.slot
+      const by = Object.keys(report.responsesBySource).join(', ')
+      ensure(report.requested >= QUIET_MS / 400, `only ${report.requested} requests were sent`)
+      ensure(report.lost === 0, `requests without a response: ${JSON.stringify(report)}`)
+      ensure(
+        by === (i === 0 ? host.address4 : host.address6),
+        `${leader.name} is the leader, but ${by} responds`,
+      )
     }
   }
 
@@ -149,36 +152,36 @@ class Lan {
    * Injects a fault and waits until both clients get a response from an address that `accept` matches.
    * Returns the outage times as text.
    */
-  async disturbed(what: () => unknown, accept: (by: string) => boolean): Promise<string> {
-    await Promise.all(this.askers.map((asker) => reportOf(asker)))
+  async checkWithFault(what: () => unknown, accept: (by: string) => boolean): Promise<string> {
+    await Promise.all(this.clients.map((client) => reportOf(client)))
     await what()
-    const silences = await Promise.all(this.askers.map((asker) => waitForResponse(asker, accept)))
+    const silences = await Promise.all(this.clients.map((client) => waitForResponse(client, accept)))
     return `response gap ${silences.map((ms) => `${(ms / 1000).toFixed(2)} s`).join(' over IPv4, ')} over IPv6`
   }
 
   async end(): Promise<void> {
-    for (const asker of this.askers) asker.stop()
+    for (const client of this.clients) client.stop()
     await Promise.all([...this.sidecars.values()].map((program) => program.stop()))
     await this.replicas.end()
   }
 }
 
 /** Returns the client's report, and throws if any request got two responses. */
-async function reportOf(asker: GroupClientProcess, excused?: 'excused'): Promise<GroupReport> {
-  const report = await asker.report(excused)
-  ensure(report.twice === 0, `requests got two responses: ${JSON.stringify(report)}`)
+async function reportOf(client: GroupClientProcess, excused?: 'excused'): Promise<GroupReport> {
+  const report = await client.report(excused)
+  ensure(report.duplicated === 0, `requests got two responses: ${JSON.stringify(report)}`)
   return report
 }
 
 /**
  * Waits for a response from an address that `accept` matches, and returns the longest gap between responses.
  */
-async function waitForResponse(asker: GroupClientProcess, accept: (by: string) => boolean): Promise<number> {
+async function waitForResponse(client: GroupClientProcess, accept: (by: string) => boolean): Promise<number> {
   let silenceMs = 0
   await until('responses resume', TIMEOUT_MS, async () => {
-    const report = await reportOf(asker)
-    silenceMs = Math.max(silenceMs, report.silenceMs)
-    return Object.keys(report.by).some(accept)
+    const report = await reportOf(client)
+    silenceMs = Math.max(silenceMs, report.longestGapMs)
+    return Object.keys(report.responsesBySource).some(accept)
   })
   return silenceMs
 }
@@ -186,11 +189,14 @@ async function waitForResponse(asker: GroupClientProcess, accept: (by: string) =
 /** The checks in execution order. Each may return a measurement to print. */
 const CHECKS: readonly (readonly [string, (lan: Lan) => Promise<string | undefined>])[] = [
   ['skep discover finds the cluster, with the URLs of every replica', discovered],
-  ['a multicast request gets exactly one response, over IPv4 and IPv6', async (lan) => void (await lan.quiet())],
+  [
+    'a multicast request gets exactly one response, over IPv4 and IPv6',
+    async (lan) => void (await lan.checkFaultFree()),
+  ],
   ['skep announce works with a multicast group as the tracker address', announced],
   ['another replica responds after the leader is killed', leaderKilled],
   ['leadership moves to a replica whose sidecar was frozen', leadershipMoved],
-  ["the leader responds again after its killed sidecar is restarted", sidecarKilled],
+  ['the leader responds again after its killed sidecar is restarted', sidecarKilled],
   ["the leader's interface is removed and added again", interfaceVanished],
   ['the leader and its sidecar are frozen, and resume after another leader is elected', frozen],
   ['a replica and a sidecar with a wrong network key are rejected', wrongKeyRejected],
@@ -209,8 +215,8 @@ async function discovered(lan: Lan): Promise<undefined> {
   ensure(cluster!.leader === leader.name, `discovery reports the wrong leader ${cluster!.leader}`)
   ensure(cluster!.members.join() === 'r0,r1,r2', `members ${cluster!.members}`)
   const urls = cluster!.announceList.flat()
-  for (const { seat } of lan.replicas.all)
-    for (const url of [`udp://${seat.address}:6969/announce`, `http://${seat.address}:8168/announce`])
+  for (const { slot } of lan.replicas.all)
+    for (const url of [`udp://${slot.address}:6969/announce`, `http://${slot.address}:8168/announce`])
       ensure(urls.includes(url), `${url} is not among ${urls.join(', ')}`)
   const elsewhere = lan.discover('--interface', 'lo', '--timeout', '500ms')
   ensure(elsewhere.code === 69, `exit code ${elsewhere.code} on a network without a tracker`)
@@ -223,12 +229,12 @@ async function announced(lan: Lan): Promise<undefined> {
 
 async function leaderKilled(lan: Lan): Promise<string> {
   const leader = await lan.leader()
-  const measurement = await lan.disturbed(() => lan.replicas.kill(leader), isNotFrom(leader))
+  const measurement = await lan.checkWithFault(() => lan.replicas.kill(leader), isNotFrom(leader))
   await until('the sidecar logs that its replica is down', TIMEOUT_MS, async () =>
-    (await lan.ready(leader.seat.host)).includes('no response from --replica'),
+    (await lan.ready(leader.slot.host)).includes('no response from --replica'),
   )
   lan.replicas.restart(leader)
-  await lan.quiet()
+  await lan.checkFaultFree()
   return measurement
 }
 
@@ -244,74 +250,74 @@ async function leadershipMoved(lan: Lan): Promise<string> {
     await sleep(LEADER_WARMUP_MS)
     lan.sidecarOf(other.name).kill('SIGCONT')
   }
-  const measurement = await lan.disturbed(move, isNotFrom(leader))
-  await lan.quiet()
+  const measurement = await lan.checkWithFault(move, isNotFrom(leader))
+  await lan.checkFaultFree()
   return measurement
 }
 
 async function sidecarKilled(lan: Lan): Promise<string> {
-  const { name, seat } = await lan.leader()
+  const { name, slot } = await lan.leader()
   const program = lan.sidecarOf(name)
-  const measurement = await lan.disturbed(
+  const measurement = await lan.checkWithFault(
     async () => {
       program.kill('SIGKILL')
       await program.stop()
-      await Promise.all(lan.askers.map((asker) => reportOf(asker)))
-      lan.startSidecar(name, seat.host, lan.replicas.keyFile)
+      await Promise.all(lan.clients.map((client) => reportOf(client)))
+      lan.startSidecar(name, slot.host, lan.replicas.keyFile)
     },
     () => true,
   )
-  await lan.quiet()
+  await lan.checkFaultFree()
   return measurement
 }
 
 async function interfaceVanished(lan: Lan): Promise<string> {
   const leader = await lan.leader()
-  const { host } = leader.seat
-  const measurement = await lan.disturbed(() => unplug(host), isNotFrom(leader))
+  const { host } = leader.slot
+  const measurement = await lan.checkWithFault(() => unplug(host), isNotFrom(leader))
   plug(host)
   await until('the sidecar is back', TIMEOUT_MS, async () => (await lan.ready(host)) === 'ok')
-  await lan.quiet()
+  await lan.checkFaultFree()
   return measurement
 }
 
 async function frozen(lan: Lan): Promise<string> {
   const leader = await lan.leader()
   const both = [leader.program, lan.sidecarOf(leader.name)]
-  const measurement = await lan.disturbed(
+  const measurement = await lan.checkWithFault(
     () => both.map((program) => program.kill('SIGSTOP')),
     isNotFrom(leader),
   )
   // Resume the sidecar first. The new leader has already responded to the requests queued in its socket.
   for (const program of both.reverse()) program.kill('SIGCONT')
-  await lan.quiet()
+  await lan.checkFaultFree()
   return measurement
 }
 
 async function wrongKeyRejected(lan: Lan): Promise<undefined> {
-  const { stranger, replicas } = lan
+  const { wrongKeyHost, replicas } = lan
   const [first] = replicas.all
   const keyFile = lan.file('wrong.key', `${'0123456789abcdef'.repeat(4)}\n`)
-  lan.startStranger(keyFile, `${first!.seat.address}:5560`)
-  lan.startSidecar('stranger', stranger, keyFile)
+  lan.startReplicaWithKey(keyFile, `${first!.slot.address}:5560`)
+  lan.startSidecar('wrong-key', wrongKeyHost, keyFile)
   await until('the replica with the wrong key is rejected', TIMEOUT_MS, async () =>
-    (await lan.ready(stranger)).includes('not a cluster member'),
+    (await lan.ready(wrongKeyHost)).includes('not a cluster member'),
   )
-  await lan.sidecarOf('stranger').stop()
+  await lan.sidecarOf('wrong-key').stop()
   // A sidecar with the wrong key is also rejected when it is pointed at a cluster member.
-  lan.startSidecar('stranger', stranger, keyFile, first!.seat.address)
+  lan.startSidecar('wrong-key', wrongKeyHost, keyFile, first!.slot.address)
   await until('the sidecar with the wrong key is rejected', TIMEOUT_MS, async () =>
-    (await lan.ready(stranger)).includes('different network key'),
+    (await lan.ready(wrongKeyHost)).includes('different network key'),
   )
-  await lan.quiet()
+  await lan.checkFaultFree()
   const { found } = lan.discover()
   ensure(found.length === 1 && found[0]!.members.length === 3, `found ${JSON.stringify(found)}`)
 }
 
 const isNotFrom =
-  ({ seat }: Replica) =>
+  ({ slot }: Replica) =>
   (by: string): boolean =>
-    by !== seat.host.address4 && by !== seat.host.address6
+    by !== slot.host.address4 && by !== slot.host.address6
 
 const command = suiteCommand(
   'lan',
@@ -323,7 +329,7 @@ await runSuite(command, {
   async run(suite) {
     const lan = new Lan(
       suite.folder,
-      await buildNetwork(['client', 'stranger', 'host 0', 'host 1', 'host 2']),
+      await buildNetwork(['client', 'wrong-key', 'host 0', 'host 1', 'host 2']),
     )
     lan.begin()
     // Each check needs the healthy cluster that the previous one leaves.

@@ -20,17 +20,17 @@ const LOST_MS = 5000
 
 export type GroupReport = {
   /** Number of requests that got a response or timed out. */
-  readonly asked: number
-  readonly never: number
+  readonly requested: number
+  readonly lost: number
   /** Number of requests with more than one response. At most one cluster member may respond. */
-  readonly twice: number
+  readonly duplicated: number
   /** Longest gap between announce responses, in milliseconds. */
-  readonly silenceMs: number
+  readonly longestGapMs: number
   /** Number of announce responses by source address. */
-  readonly by: Readonly<Record<string, number>>
+  readonly responsesBySource: Readonly<Record<string, number>>
 }
 
-type Request = { readonly atMs: number; answers: number; excused?: true }
+type Request = { readonly atMs: number; responses: number; lossAllowed?: true }
 
 class Client {
   private readonly socket: Socket
@@ -38,12 +38,12 @@ class Client {
   private readonly group: string
   private readonly family: 4 | 6
   private requests = new Map<number, Request>()
-  private by: Record<string, number> = {}
+  private responsesBySource: Record<string, number> = {}
   private id: { readonly value: bigint; readonly atMs: number } | null = null
   private transaction = 0
   private lastMs = performance.now()
-  private silenceMs = 0
-  private strays = 0
+  private longestGapMs = 0
+  private unexpectedResponses = 0
 
   constructor(group: string, from: string) {
     const colon = group.lastIndexOf(':')
@@ -73,7 +73,7 @@ class Client {
             event: EVENT_NONE,
           }),
         )
-    this.requests.set(transactionId, { atMs: nowMs, answers: 0 })
+    this.requests.set(transactionId, { atMs: nowMs, responses: 0 })
     this.socket.send(request, this.port, this.group)
   }
 
@@ -83,12 +83,12 @@ class Client {
     const nowMs = performance.now()
     const request = this.requests.get(response.transactionId)
     // The request was already reported, so count this response as a duplicate.
-    if (request === undefined) this.strays++
-    else request.answers++
+    if (request === undefined) this.unexpectedResponses++
+    else request.responses++
     if (response.kind === 'connect') this.id = { value: response.connectionId, atMs: nowMs }
     if (response.kind !== 'announce') return
-    this.by[address] = (this.by[address] ?? 0) + 1
-    this.silenceMs = Math.max(this.silenceMs, nowMs - this.lastMs)
+    this.responsesBySource[address] = (this.responsesBySource[address] ?? 0) + 1
+    this.longestGapMs = Math.max(this.longestGapMs, nowMs - this.lastMs)
     this.lastMs = nowMs
   }
 
@@ -98,19 +98,22 @@ class Client {
    */
   report(excused: boolean): GroupReport {
     const nowMs = performance.now()
-    if (excused) for (const request of this.requests.values()) request.excused = true
-    const done = [...this.requests].filter(([, { atMs, answers }]) => answers > 0 || nowMs - atMs > LOST_MS)
+    if (excused) for (const request of this.requests.values()) request.lossAllowed = true
+    const done = [...this.requests].filter(
+      ([, { atMs, responses }]) => responses > 0 || nowMs - atMs > LOST_MS,
+    )
     const report = {
-      asked: done.length,
-      never: done.filter(([, { answers, excused }]) => answers === 0 && excused === undefined).length,
-      twice: done.filter(([, { answers }]) => answers > 1).length + this.strays,
-      silenceMs: Math.round(Math.max(this.silenceMs, nowMs - this.lastMs)),
-      by: this.by,
+      requested: done.length,
+      lost: done.filter(([, { responses, lossAllowed }]) => responses === 0 && lossAllowed === undefined)
+        .length,
+      duplicated: done.filter(([, { responses }]) => responses > 1).length + this.unexpectedResponses,
+      longestGapMs: Math.round(Math.max(this.longestGapMs, nowMs - this.lastMs)),
+      responsesBySource: this.responsesBySource,
     }
     for (const [transaction] of done) this.requests.delete(transaction)
-    this.by = {}
-    this.silenceMs = 0
-    this.strays = 0
+    this.responsesBySource = {}
+    this.longestGapMs = 0
+    this.unexpectedResponses = 0
     return report
   }
 }

@@ -140,7 +140,8 @@ export async function testStartPage(
   const persisted = await page.evaluate<string>(
     'JSON.stringify([location.href, document.cookie, { ...localStorage }])',
   )
-  if (persisted !== JSON.stringify([`${url}/`, '', {}])) throw new Error(`the token or swarm data is persisted in the browser: ${persisted}`)
+  if (persisted !== JSON.stringify([`${url}/`, '', {}]))
+    throw new Error(`the token or swarm data is persisted in the browser: ${persisted}`)
   const wide = await page.evaluate<number>('document.documentElement.scrollWidth - innerWidth')
   if (wide > 0) throw new Error(`the start page is ${wide} pixels wider than a phone screen`)
   if (pageErrors.length > 0) throw new Error(pageErrors.join(' '))
@@ -150,11 +151,11 @@ export async function testStartPage(
 /** Checks that the browser blocks an API call from a page of another origin. */
 export async function testCrossOrigin(browser: Browser, url: string): Promise<void> {
   const context = await browser.newContext()
-  await context.route('http://stranger.example/**', (route) =>
+  await context.route('http://other-origin.example/**', (route) =>
     route.fulfill({ contentType: 'text/html', body: '' }),
   )
   const page = await context.newPage()
-  await page.goto('http://stranger.example/')
+  await page.goto('http://other-origin.example/')
   const call = `fetch('${url}/skep.tracker.v1.Tracker/Scrape', { method: 'POST',
     headers: { 'content-type': 'application/json' }, body: '{}' }).then((a) => String(a.status), () => 'refused')`
   const result = await page.evaluate<string>(call)

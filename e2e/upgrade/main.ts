@@ -37,15 +37,17 @@ await runSuite<Options>(command, {
       seed,
       rate,
       folder: suite.folder,
-      alone: !suite.isolated,
+      onLoopback: !suite.isolated,
       keep: keep === true,
-      say: print,
+      print,
     })
-    const cells = rows.map(({ what, tookMs, silenceMs, worstMs, answers, unanswered }) => [
-      what,
-      (tookMs / 1000).toFixed(1),
-      ...[silenceMs, worstMs, answers, unanswered].map((n) => n.toFixed(0)),
-    ])
+    const cells = rows.map(
+      ({ description, durationMs, longestGapMs, maxLatencyMs, responses, unanswered }) => [
+        description,
+        (durationMs / 1000).toFixed(1),
+        ...[longestGapMs, maxLatencyMs, responses, unanswered].map((n) => n.toFixed(0)),
+      ],
+    )
     print(`\n${table(HEAD, cells)}\n\n${notes.join('\n')}`)
     if (faults.length > 0) suite.fail(`upgrade from ${from}`, faults.join('\n'))
     else suite.pass(`upgrade from ${from}`, `: ${rows.length} steps`)

@@ -39,24 +39,24 @@ export type UpgradeOptions = {
   readonly folder: string
   readonly hosts: readonly Host[]
   /** True if the hosts are loopback addresses instead of network namespaces. */
-  readonly alone: boolean
+  readonly onLoopback: boolean
   readonly sources: readonly string[]
   /** True to write the request history even if the run passes. */
   readonly keep: boolean
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
 }
 
 const clusterVersionOf = (status: Status | undefined): number | undefined =>
   status?.raft?.clusterVersion ?? status?.raft?.level
 
 export type Row = {
-  readonly what: string
-  readonly tookMs: number
+  readonly description: string
+  readonly durationMs: number
   /** Longest period without any response. */
-  readonly silenceMs: number
+  readonly longestGapMs: number
   /** Highest request latency, including retries. */
-  readonly worstMs: number
-  readonly answers: number
+  readonly maxLatencyMs: number
+  readonly responses: number
   readonly unanswered: number
 }
 
@@ -73,7 +73,7 @@ export async function runUpgrade(options: UpgradeOptions): Promise<UpgradeResult
   const upgrade = new Upgrade(options)
   const faults: string[] = []
   try {
-    await upgrade.story()
+    await upgrade.runSteps()
   } catch (error) {
     faults.push(error instanceof StepFailure ? error.message : ((error as Error).stack ?? String(error)))
   }
@@ -98,19 +98,22 @@ class Upgrade {
     // Reserve the last host for standalone trackers that restore a backup.
     this.spare = options.hosts.at(-1)
     const hosts = options.hosts.slice(0, -1)
-    this.replicas = new Replicas(options.folder, hosts, options.alone, ['--keepalive', `${KEEPALIVE_MS}ms`])
+    this.replicas = new Replicas(options.folder, hosts, options.onLoopback, [
+      '--keepalive',
+      `${KEEPALIVE_MS}ms`,
+    ])
     this.users = new Users(this.client, () => this.ready(), new Random(options.seed), options.rate)
   }
 
   /** Returns the replicas that a load balancer would route to. */
   private ready(): ReplicaEndpoint[] {
-    return this.replicas.targets().filter(({ name, disturbed }) => {
+    return this.replicas.targets().filter(({ name, faultInjected }) => {
       const replica = this.replicas.named(name)
-      return !disturbed && !this.draining.has(replica)
+      return !faultInjected && !this.draining.has(replica)
     })
   }
 
-  async story(): Promise<void> {
+  async runSteps(): Promise<void> {
     const { older } = this.options
     const { replicas } = this
     await this.client.open(this.options.sources)
@@ -124,43 +127,47 @@ class Upgrade {
     const originalVersion = clusterVersionOf(await replicas.status(replicas.all[0]!)) ?? FIRST_CLUSTER_VERSION
 
     // Upgrade all replicas but one. New features must stay off while an old replica remains.
-    const saved = await this.save(older, 'older.skep')
+    const saved = await this.takeBackup(older, 'older.skep')
     await this.restore(THIS_TREE, saved, 'this version restores a backup of the older version')
     const [first, second] = await this.followers()
-    await this.move(first!, THIS_TREE)
+    await this.restartWithVersion(first!, THIS_TREE)
     await first!.program.waitForLog(/--allow-private is deprecated/, HEAL_MS)
     await this.join(THIS_TREE, 'a new replica of this version catches up from an older leader')
-    await this.move(second!, THIS_TREE, 'killed')
+    await this.restartWithVersion(second!, THIS_TREE, 'killed')
     const last = (await this.leader())!
     await this.transfer(second!)
     await this.wipeAndRejoin(
       last,
       'an older replica that lost its disk catches up from a leader of this version',
     )
-    const later = await this.save(THIS_TREE, 'mixed.skep')
-    await this.restore(older, later, 'the older version restores a backup that this version took in a mixed cluster')
+    const later = await this.takeBackup(THIS_TREE, 'mixed.skep')
+    await this.restore(
+      older,
+      later,
+      'the older version restores a backup that this version took in a mixed cluster',
+    )
 
     // Roll back.
     await this.transfer(last)
-    await this.move(first!, older, 'killed')
-    await this.move(second!, older)
+    await this.restartWithVersion(first!, older, 'killed')
+    await this.restartWithVersion(second!, older)
 
     // Upgrade all replicas. Rollback remains possible while the cluster version is unchanged.
     for (const replica of [...(await this.followers()), (await this.leader())!])
-      await this.move(replica, THIS_TREE)
+      await this.restartWithVersion(replica, THIS_TREE)
     const returns = (await this.followers())[0]!
     await this.step('three replicas of this version keep the old cluster version', () =>
       this.waitForClusterVersion(originalVersion),
     )
-    await this.move(returns, older)
+    await this.restartWithVersion(returns, older)
 
     // Finish the upgrade. If the cluster version rises, the older version can no longer start.
     const raise = ['--raise-cluster-version-after', RAISE_VERSION_AFTER]
     replicas.flagsOf = (tree, flags) => deprecatedFlags(tree === THIS_TREE ? [...flags, ...raise] : flags)
-    await this.move(returns, THIS_TREE)
+    await this.restartWithVersion(returns, THIS_TREE)
     if (originalVersion < MAX_CLUSTER_VERSION) {
       for (const replica of replicas.all.filter((each) => each !== returns))
-        await this.move(replica, THIS_TREE)
+        await this.restartWithVersion(replica, THIS_TREE)
       await this.step('the cluster version rises', () => this.waitForClusterVersion(MAX_CLUSTER_VERSION))
       await this.assertDowngradeRejected((await this.followers())[0]!)
     } else
@@ -168,10 +175,10 @@ class Upgrade {
     await this.transfer((await this.followers())[0]!)
   }
 
-  private async waitForClusterVersion(level: number): Promise<void> {
-    await until(`all replicas reach cluster version ${level}`, HEAL_MS, async () => {
+  private async waitForClusterVersion(clusterVersion: number): Promise<void> {
+    await until(`all replicas reach cluster version ${clusterVersion}`, HEAL_MS, async () => {
       const all = await Promise.all(this.replicas.all.map((each) => this.replicas.status(each)))
-      return all.every((status) => clusterVersionOf(status) === level)
+      return all.every((status) => clusterVersionOf(status) === clusterVersion)
     })
   }
 
@@ -186,13 +193,14 @@ class Upgrade {
       draining.add(replica)
       await replicas.control(replica, 'Drain', { forMs: DRAIN_MS })
       await this.client.settled([replica.name])
-      replica.trouble = 'killed'
+      replica.fault = 'killed'
       await this.stop(replica)
       replica.tree = older
       replicas.restart(replica)
-      replica.trouble = 'killed'
+      replica.fault = 'killed'
       const end = await until(`${what}: the process exits`, HEAL_MS, () => replica.program.ended())
-      if (end === 'exit code 0') throw new Error(`${what}: the process exited with code 0 instead of an error`)
+      if (end === 'exit code 0')
+        throw new Error(`${what}: the process exited with code 0 instead of an error`)
       this.notes.push(`${what}, ${end}: ${logMessage(logTail(join(folder, `${replica.name}.log`), 1))}`)
       replica.tree = THIS_TREE
       replicas.restart(replica)
@@ -212,7 +220,9 @@ class Upgrade {
     if (keep || faults.length > 0) writeFileSync(join(folder, 'history.jsonl'), client.lines())
     if (faults.length > 0)
       faults.push(
-        ...replicas.all.map(({ name }) => `last log line of ${name}: ${logTail(join(folder, `${name}.log`), 1)}`),
+        ...replicas.all.map(
+          ({ name }) => `last log line of ${name}: ${logTail(join(folder, `${name}.log`), 1)}`,
+        ),
       )
     await replicas.end()
     const { checked, acknowledged } = history
@@ -220,10 +230,10 @@ class Upgrade {
     return faults
   }
 
-  private say(row: Row): void {
-    const silence = (row.silenceMs / 1000).toFixed(2)
-    this.options.say(
-      `  ${row.what}: ${(row.tookMs / 1000).toFixed(1)} s, longest response gap ${silence} s, ${row.unanswered} requests without a response`,
+  private print(row: Row): void {
+    const silence = (row.longestGapMs / 1000).toFixed(2)
+    this.options.print(
+      `  ${row.description}: ${(row.durationMs / 1000).toFixed(1)} s, longest response gap ${silence} s, ${row.unanswered} requests without a response`,
     )
   }
 
@@ -231,28 +241,28 @@ class Upgrade {
    * Runs `act`, waits for a healthy cluster and checks that nothing was lost. `allowUnanswered` is for steps
    * that kill a replica.
    */
-  private async step(what: string, act: () => Promise<void>, allowUnanswered = false): Promise<void> {
+  private async step(description: string, act: () => Promise<void>, allowUnanswered = false): Promise<void> {
     const { users, history, client } = this
     await client.acknowledged(ACKS_BETWEEN_STEPS, HEAL_MS)
     users.mark()
-    client.note({ step: what })
+    client.note({ step: description })
     const startMs = performance.now()
     try {
       await act()
       await this.replicas.waitUntilServing()
     } catch (error) {
-      throw new StepFailure(`${what}: ${(error as Error).message}`, { cause: error })
+      throw new StepFailure(`${description}: ${(error as Error).message}`, { cause: error })
     }
-    const { silenceMs, worstMs, answers } = users.report()
-    const tookMs = performance.now() - startMs
+    const { longestGapMs, maxLatencyMs, responses } = users.report()
+    const durationMs = performance.now() - startMs
     // A retry may still be in flight, so count unanswered requests only after the full check.
     await users.check()
     const { unanswered } = users.report()
-    const row = { what, tookMs, silenceMs, worstMs, answers, unanswered }
-    this.say(row)
-    if (history.faultCount > 0) throw new StepFailure(`${what}: some responses were wrong`)
+    const row = { description, durationMs, longestGapMs, maxLatencyMs, responses, unanswered }
+    this.print(row)
+    if (history.faultCount > 0) throw new StepFailure(`${description}: some responses were wrong`)
     if (unanswered > 0 && !allowUnanswered)
-      throw new StepFailure(`${what}: ${unanswered} requests never got a response`)
+      throw new StepFailure(`${description}: ${unanswered} requests never got a response`)
     this.rows.push(row)
   }
 
@@ -270,7 +280,11 @@ class Upgrade {
   }
 
   /** Restarts one replica on the version in `tree`, with the same data and flags. */
-  private async move(replica: Replica, tree: Tree, how: 'drained' | 'killed' = 'drained'): Promise<void> {
+  private async restartWithVersion(
+    replica: Replica,
+    tree: Tree,
+    how: 'drained' | 'killed' = 'drained',
+  ): Promise<void> {
     const { replicas, draining } = this
     const role = replica === (await this.leader()) ? 'leader' : 'follower'
     const what = `${role} ${replica.name} is ${how} and restarts with ${this.versionOf(tree)}`
@@ -280,7 +294,7 @@ class Upgrade {
         draining.add(replica)
         await replicas.control(replica, 'Drain', { forMs: DRAIN_MS })
         await this.client.settled([replica.name])
-        replica.trouble = 'killed'
+        replica.fault = 'killed'
         await this.stop(replica)
       }
       replica.tree = tree
@@ -306,15 +320,15 @@ class Upgrade {
     const { replicas } = this
     await this.step(what, async () => {
       replicas.tree = tree
-      const joined = replicas.join(`n${++replicas.newcomers}`)
+      const joined = replicas.join(`n${++replicas.joinedCount}`)
       if (joined === undefined) throw new Error('no host is free for a new replica')
-      joined.trouble = 'starting'
+      joined.fault = 'starting'
       await memberReady({ replicas }, joined, '')
       await this.users.check()
       this.draining.add(joined)
       await this.client.settled([joined.name])
       await remove({ replicas }, joined)
-      await replicas.forget(joined)
+      await replicas.destroy(joined)
       this.draining.delete(joined)
     })
   }
@@ -332,11 +346,14 @@ class Upgrade {
   }
 
   /** Saves a backup from the leader. Returns the file and the numbers of torrents and peers in it. */
-  private async save(tree: Tree, name: string): Promise<{ file: string; torrents: number; peers: number }> {
+  private async takeBackup(
+    tree: Tree,
+    name: string,
+  ): Promise<{ file: string; torrents: number; peers: number }> {
     const file = join(this.options.folder, name)
     const leader = await this.leader()
-    return await this.users.quietly(async () => {
-      const { address } = leader.seat
+    return await this.users.withLoadPaused(async () => {
+      const { address } = leader.slot
       const connectionFlags = ['--control-host', address, '--network-key-file', this.replicas.keyFile]
       await runSkep(['ctl', 'snapshot', 'save', file, ...connectionFlags], { tree })
       const stats = await trackerStats({ httpPort: 8168 }, address)
@@ -363,8 +380,8 @@ class Upgrade {
         udpPort: 6969,
         httpPort: 8168,
         hosts: [host.address4],
-        before: host.enter,
-        more: ['--name', 's0', '--allow-private-ips', 'on', '--udp-workers', '1', '--memory', '64MiB'],
+        commandPrefix: host.enter,
+        extraFlags: ['--name', 's0', '--allow-private-ips', 'on', '--udp-workers', '1', '--memory', '64MiB'],
       })
       try {
         await trackerReady(tracker, host.address4)
@@ -381,7 +398,8 @@ class Upgrade {
 }
 
 /** The users' staleness bound must be longer than the lease. */
-if (BOUND_MS <= leaseOf(KEEPALIVE_MS)) throw new Error('clients announce new changes before all replicas have the previous ones')
+if (BOUND_MS <= leaseOf(KEEPALIVE_MS))
+  throw new Error('clients announce new changes before all replicas have the previous ones')
 
 /** Returns the message of a JSON log line, or the line itself if it is not JSON. */
 function logMessage(line: string): string {

@@ -19,7 +19,7 @@ import { testTrackerClients } from './tracker-clients.ts'
 /** Timeout per step. Connecting takes 1 to 10 seconds, because WebRTC waits for ICE candidate gathering. */
 const STEP_TIMEOUT_MS = 45_000
 
-type Step = { readonly name: string; readonly play: () => Promise<unknown> }
+type Step = { readonly name: string; readonly run: () => Promise<unknown> }
 
 async function transfer(
   from: WebTorrentPeer,
@@ -35,8 +35,8 @@ async function transfer(
 }
 
 /** Returns a replica's WebSocket counters, or its log tail if it does not respond. */
-async function describe({ name, seat, program }: Replica): Promise<string> {
-  const stats = await trackerStats({ httpPort: 8168 }, seat.address)
+async function describe({ name, slot, program }: Replica): Promise<string> {
+  const stats = await trackerStats({ httpPort: 8168 }, slot.address)
   if (stats === undefined) return `${name}: ${logTail(program.log)}`
   const { seeders, leechers, webSocket } = stats
   const counted = Object.entries(webSocket).filter(([, count]) => count > 0)
@@ -44,7 +44,7 @@ async function describe({ name, seat, program }: Replica): Promise<string> {
 }
 
 function steps(replicas: Replicas, packages: string, node: WebTorrentPeer, pages: Pages | undefined): Step[] {
-  const [first, second, third] = replicas.all.map(({ seat }) => `ws://${seat.address}:8168/announce`) as [
+  const [first, second, third] = replicas.all.map(({ slot }) => `ws://${slot.address}:8168/announce`) as [
     string,
     string,
     string,
@@ -52,7 +52,7 @@ function steps(replicas: Replicas, packages: string, node: WebTorrentPeer, pages
   const all: Step[] = [
     {
       name: 'bittorrent-tracker in Node, two replicas',
-      play: () => testTrackerClients(packages, [first, second]),
+      run: () => testTrackerClients(packages, [first, second]),
     },
   ]
   if (pages === undefined) return all
@@ -61,14 +61,14 @@ function steps(replicas: Replicas, packages: string, node: WebTorrentPeer, pages
     ...all,
     {
       name: 'Node.js seeds and a browser downloads, on different replicas',
-      play: async () => transfer(node, [first], (await open)[1]!, [second], 3),
+      run: async () => transfer(node, [first], (await open)[1]!, [second], 3),
     },
     {
       name: 'one browser seeds and another downloads, on different replicas; UDP scrapes count them',
-      play: async () => {
+      run: async () => {
         const [a, b] = await open
         const infoHash = await transfer(a!, [first, third], b!, [second], 5)
-        const { address } = replicas.all[2]!.seat
+        const { address } = replicas.all[2]!.slot
         await until(
           'a UDP scrape counts two seeders',
           10_000,
@@ -78,7 +78,7 @@ function steps(replicas: Replicas, packages: string, node: WebTorrentPeer, pages
     },
     {
       name: 'browsers find each other through the remaining replicas after the first is killed',
-      play: async () => {
+      run: async () => {
         const [a, , c] = await open
         await replicas.kill(replicas.all[0]!)
         await transfer(a!, [first, third], c!, [second], 7)
@@ -113,10 +113,10 @@ await runSuite(command, {
     const node = await startNodePeer(packages, suite.folder)
     await replicas.waitUntilServing()
     const diagnose = async () => (await Promise.all(replicas.all.map(describe))).join('\n')
-    for (const { name, play } of steps(replicas, packages, node, pages))
+    for (const { name, run } of steps(replicas, packages, node, pages))
       await suite.scenario(
         name,
-        async () => void (await withTimeout('the scenario', STEP_TIMEOUT_MS, play())),
+        async () => void (await withTimeout('the scenario', STEP_TIMEOUT_MS, run())),
         diagnose,
       )
     await pages?.close()

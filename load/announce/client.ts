@@ -27,19 +27,19 @@ export type Announce = {
 }
 export type AnnounceResult =
   | {
-      kind: 'told'
+      kind: 'response'
       intervalSeconds: number
       seeders: number
       leechers: number
       /** Ports of the returned peers. */
       ports: readonly number[]
     }
-  | { kind: 'silent' | 'refused'; reason: string }
+  | { kind: 'timeout' | 'refused'; reason: string }
 
 export type UdpAnnouncer = {
   /** Address family of the tracker, 4 or 6. */
   readonly family: number
-  ask(announce: Announce, timeoutMs: number): Promise<AnnounceResult>
+  request(announce: Announce, timeoutMs: number): Promise<AnnounceResult>
   close(): void
 }
 
@@ -61,10 +61,10 @@ MULTICAST_RANGES.addSubnet('ff00::', 8, 'ipv6')
 export async function openUdp(host: string, port: number, target = ''): Promise<UdpAnnouncer> {
   const { address, family } = await lookup(host)
   const socket = createSocket(family === 6 ? 'udp6' : 'udp4')
-  let onResponse: (answer: UdpResponse) => void = () => {}
+  let onResponse: (response: UdpResponse) => void = () => {}
   socket.on('message', (bytes) => {
-    const answer = decodeUdpResponse(bytes, family === 6 ? 6 : 4)
-    if (answer.kind !== 'refused') onResponse(answer)
+    const response = decodeUdpResponse(bytes, family === 6 ? 6 : 4)
+    if (response.kind !== 'refused') onResponse(response)
   })
   const group = MULTICAST_RANGES.check(address, family === 6 ? 'ipv6' : 'ipv4')
   if (group) {
@@ -89,14 +89,14 @@ export async function openUdp(host: string, port: number, target = ''): Promise<
       const send = (): void =>
         group ? socket.send(encodeRequest(request), port, address) : socket.send(encodeRequest(request))
       const retryTimer = setInterval(send, RETRY_MS)
-      const finish = (answer?: UdpResponse): void => {
+      const finish = (response?: UdpResponse): void => {
         clearInterval(retryTimer)
         clearTimeout(timeoutTimer)
-        resolve(answer)
+        resolve(response)
       }
       const timeoutTimer = setTimeout(finish, Math.max(1, end - performance.now()))
-      onResponse = (answer) => {
-        if (answer.transactionId >>> 0 === request.transactionId) finish(answer)
+      onResponse = (response) => {
+        if (response.transactionId >>> 0 === request.transactionId) finish(response)
       }
       failed = () => finish()
       send()
@@ -107,22 +107,25 @@ export async function openUdp(host: string, port: number, target = ''): Promise<
     const silent = (): AnnounceResult =>
       closed !== ''
         ? { kind: 'refused', reason: closed }
-        : { kind: 'silent', reason: `no response in ${Math.round(timeoutMs / 100) / 10} s` }
+        : { kind: 'timeout', reason: `no response in ${Math.round(timeoutMs / 100) / 10} s` }
     closed = ''
     if (connection === undefined || performance.now() - connection.at > ID_RENEW_MS) {
-      const answer = await exchange({ kind: 'connect', transactionId: randomInt(2 ** 32) }, end)
-      if (answer?.kind !== 'connect') return silent()
-      connection = { id: answer.connectionId, at: performance.now() }
+      const response = await exchange({ kind: 'connect', transactionId: randomInt(2 ** 32) }, end)
+      if (response?.kind !== 'connect') return silent()
+      connection = { id: response.connectionId, at: performance.now() }
     }
-    const answer = await exchange(request(announce, connection.id, target), end)
-    if (answer === undefined) return silent()
-    if (answer.kind === 'error') return { kind: 'refused', reason: `rejected: ${answer.message}` }
-    if (answer.kind !== 'announce')
-      return { kind: 'refused', reason: `the tracker sent a response of type ${answer.kind} to an announce` }
-    const { intervalSeconds, seeders, leechers, peers } = answer
-    return { kind: 'told', intervalSeconds, seeders, leechers, ports: peers.map((p) => p.port) }
+    const response = await exchange(request(announce, connection.id, target), end)
+    if (response === undefined) return silent()
+    if (response.kind === 'error') return { kind: 'refused', reason: `rejected: ${response.message}` }
+    if (response.kind !== 'announce')
+      return {
+        kind: 'refused',
+        reason: `the tracker sent a response of type ${response.kind} to an announce`,
+      }
+    const { intervalSeconds, seeders, leechers, peers } = response
+    return { kind: 'response', intervalSeconds, seeders, leechers, ports: peers.map((p) => p.port) }
   }
-  return { family, ask, close: () => socket.close() }
+  return { family, request: ask, close: () => socket.close() }
 }
 
 function request(announce: Announce, connectionId: bigint, target: string): Request {
@@ -170,7 +173,7 @@ export async function announceHttp(
   for (;;) {
     const reason = await tryHttpAnnounce(full, Math.max(1, end - performance.now()))
     if (typeof reason !== 'string') return reason
-    if (performance.now() + RETRY_MS >= end) return { kind: 'silent', reason }
+    if (performance.now() + RETRY_MS >= end) return { kind: 'timeout', reason }
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
   }
 }
@@ -193,7 +196,7 @@ async function tryHttpAnnounce(url: string, timeoutMs: number): Promise<Announce
       }
     if (reply.kind === 'failure') return { kind: 'refused', reason: `rejected: ${reply.reason}` }
     return {
-      kind: 'told',
+      kind: 'response',
       intervalSeconds: reply.intervalSeconds,
       seeders: reply.complete ?? 0,
       leechers: reply.incomplete ?? 0,

@@ -19,7 +19,7 @@ test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its 
     udpPort,
     httpPort,
     hosts: ['127.0.0.1', '::1'],
-    more: ['--memory', '16MiB', '--udp-workers', '1'],
+    extraFlags: ['--memory', '16MiB', '--udp-workers', '1'],
   })
   t.after(async () => {
     await tracker.program.stop()
@@ -31,7 +31,7 @@ test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its 
     `http://${host}:${httpPort}/announce`,
   ])
   const outcome = await announceTo(urls, LONG_MS)
-  assert.equal(outcome.kind, 'answered', JSON.stringify(outcome))
+  assert.equal(outcome.kind, 'responded', JSON.stringify(outcome))
   assert.deepEqual(
     outcome.told.map(({ url, leechers }) => ({ url, leechers })),
     urls.map((url) => ({ url, leechers: 2 })),
@@ -45,13 +45,13 @@ test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its 
 
 /** A timeout that a responding tracker never reaches, even on a slow machine. */
 const LONG_MS = 30_000
-for (const [lie, patienceMs, reason] of [
+for (const [lie, timeoutMs, reason] of [
   ['silence', 300, /no response/],
   ['error', LONG_MS, /rejected/],
 ] as const satisfies readonly (readonly [Misbehavior, number, RegExp])[])
   test(`fails with a reason when the tracker's behavior is ${lie}`, async () => {
     const tracker = await openTracker(lie, '127.0.0.1')
-    const outcome = await announceTo([`udp://127.0.0.1:${tracker.port}`], patienceMs)
+    const outcome = await announceTo([`udp://127.0.0.1:${tracker.port}`], timeoutMs)
     await tracker.close()
     assert.equal(outcome.kind, 'failed')
     assert.match(outcome.kind === 'failed' ? outcome.reason : '', reason)

@@ -21,13 +21,13 @@ const PEER_MISSING = 'the tracker responds, but does not return the peer that wa
 type UrlResult = { url: string; ms: number; intervalSeconds: number; seeders: number; leechers: number }
 type Failed = { url: string; reason: string }
 export type Outcome =
-  | { kind: 'answered'; told: readonly UrlResult[] }
+  | { kind: 'responded'; told: readonly UrlResult[] }
   | { kind: 'failed'; url: string; reason: string; failed: readonly Failed[]; told: readonly UrlResult[] }
 type Endpoint = {
   readonly url: string
   /** Address family, 4 or 6. UDP responses list only peers of the requester's family. */
   readonly family: number
-  readonly ask: (announce: Announce, patienceMs: number) => Promise<AnnounceResult>
+  readonly request: (announce: Announce, timeoutMs: number) => Promise<AnnounceResult>
 }
 
 export async function announceCommand(args: string[]): Promise<number> {
@@ -35,19 +35,24 @@ export async function announceCommand(args: string[]): Promise<number> {
     'skep announce',
     'Check a tracker: announce two peers of a new torrent and verify that each gets the other.',
   )
-    .argument('<url...>', 'Announce URL: udp://host:port, http://host:port/announce or https://host/announce.')
+    .argument(
+      '<url...>',
+      'Announce URL: udp://host:port, http://host:port/announce or https://host/announce.',
+    )
     .option('--patience <seconds>', 'Time allowed for each URL to pass the check.', parseTimeout, 15)
     .option('--json', 'Print JSON instead of text.')
   command.parse(args, { from: 'user' })
   const { patience, json } = command.opts<{ patience: number; json?: true }>()
   const urls = command.args
   const usageError =
-    urls.length > MAX_URLS ? `too many URLs; give at most ${MAX_URLS}` : urls.map(validateUrl).find((f) => f !== '')
+    urls.length > MAX_URLS
+      ? `too many URLs; give at most ${MAX_URLS}`
+      : urls.map(validateUrl).find((f) => f !== '')
   if (usageError) throw new UsageError(usageError)
   const print = (line: string): void => void (json || process.stdout.write(`${line}\n`))
   const outcome = await announceTo(urls, patience * 1000, Number.POSITIVE_INFINITY, print)
   if (json) process.stdout.write(`${JSON.stringify(outcome)}\n`)
-  return outcome.kind === 'answered' ? OK : FAILURE
+  return outcome.kind === 'responded' ? OK : FAILURE
 }
 
 /**
@@ -57,7 +62,7 @@ export async function announceCommand(args: string[]): Promise<number> {
  */
 export async function announceTo(
   urls: readonly string[],
-  patienceMs: number,
+  timeoutMs: number,
   looks = Number.POSITIVE_INFINITY,
   print: (line: string) => void = () => {},
 ): Promise<Outcome> {
@@ -81,45 +86,45 @@ export async function announceTo(
     // Announce the first peer at the last URL, so that the other URLs must have learned of it by replication.
     for (const one of endpoints.toReversed()) {
       if (firstPeerEndpoints.has(one.family)) continue
-      const response = await one.ask({ ...first, event: 'started' }, patienceMs)
-      if (response.kind === 'told') firstPeerEndpoints.set(one.family, one)
+      const response = await one.request({ ...first, event: 'started' }, timeoutMs)
+      if (response.kind === 'response') firstPeerEndpoints.set(one.family, one)
       else fails(one.url, response.reason)
     }
-    for (const { url, ask } of endpoints) {
+    for (const { url, request } of endpoints) {
       if (failed.some((one) => one.url === url)) continue
       const second = peer(infoHash)
-      const seen = await untilSeen(ask, second, first.port, { patienceMs, looks })
+      const seen = await untilSeen(request, second, first.port, { timeoutMs, looks })
       if (seen.kind === 'failed') fails(url, seen.reason)
       else {
         told.push({ url, ...seen.told })
         print(formatResult({ url, ...seen.told }))
       }
-      await ask({ ...second, event: 'stopped' }, Math.min(patienceMs, STOP_TIMEOUT_MS))
+      await request({ ...second, event: 'stopped' }, Math.min(timeoutMs, STOP_TIMEOUT_MS))
     }
-    return failed.length === 0 ? { kind: 'answered', told } : { kind: 'failed', ...failed[0]!, failed, told }
+    return failed.length === 0 ? { kind: 'responded', told } : { kind: 'failed', ...failed[0]!, failed, told }
   } finally {
-    for (const { ask } of firstPeerEndpoints.values())
-      await ask({ ...first, event: 'stopped' }, Math.min(patienceMs, STOP_TIMEOUT_MS))
+    for (const { request } of firstPeerEndpoints.values())
+      await request({ ...first, event: 'stopped' }, Math.min(timeoutMs, STOP_TIMEOUT_MS))
     for (const client of opened) client.close()
   }
 }
 
 type Seen = { kind: 'seen'; told: Omit<UrlResult, 'url'> } | { kind: 'failed'; reason: string }
 
-type Bounds = { readonly patienceMs: number; readonly looks: number }
+type Bounds = { readonly timeoutMs: number; readonly looks: number }
 
 async function untilSeen(
-  ask: Endpoint['ask'],
+  ask: Endpoint['request'],
   who: Announce,
   port: number,
-  { patienceMs, looks }: Bounds,
+  { timeoutMs, looks }: Bounds,
 ): Promise<Seen> {
-  const end = performance.now() + patienceMs
+  const end = performance.now() + timeoutMs
   for (let attempt = 0; ; attempt++) {
     const from = performance.now()
     const response = await ask({ ...who, event: 'started' }, Math.max(1, end - from))
-    if (response.kind === 'silent' && attempt > 0) return { kind: 'failed', reason: PEER_MISSING }
-    if (response.kind !== 'told') return { kind: 'failed', reason: response.reason }
+    if (response.kind === 'timeout' && attempt > 0) return { kind: 'failed', reason: PEER_MISSING }
+    if (response.kind !== 'response') return { kind: 'failed', reason: response.reason }
     if (response.ports.includes(port)) {
       const { intervalSeconds, seeders, leechers } = response
       return { kind: 'seen', told: { ms: performance.now() - from, intervalSeconds, seeders, leechers } }
@@ -135,11 +140,11 @@ async function open(url: string, opened: UdpAnnouncer[]): Promise<Endpoint> {
   if (protocol !== 'udp:') {
     // If the lookup fails, the HTTP request will report the error.
     const { family } = await lookup(host).catch(() => ({ family: 4 }))
-    return { url, family, ask: (announce, ms) => announceHttp(url, announce, ms) }
+    return { url, family, request: (announce, ms) => announceHttp(url, announce, ms) }
   }
   const client = await openUdp(host, Number(port), pathname + search)
   opened.push(client)
-  return { url, family: client.family, ask: client.ask }
+  return { url, family: client.family, request: client.request }
 }
 
 const peer = (infoHash: Uint8Array): Announce => ({

@@ -13,9 +13,9 @@ import { median } from '../stats/statistics.ts'
 const SIZES = [4, 16, 64].map((kib) => kib * 1024)
 const ROUND_MS = 400
 
-type Contender = { readonly name: string; append(data: Uint8Array): Promise<void>; close(): Promise<void> }
+type BenchClient = { readonly name: string; append(data: Uint8Array): Promise<void>; close(): Promise<void> }
 
-const logOf = async (name: string, disk: ReturnType<typeof levelDisk>): Promise<Contender> => {
+const logOf = async (name: string, disk: ReturnType<typeof levelDisk>): Promise<BenchClient> => {
   const log = await openLog(disk, { group: 0, allowUnsyncedWrites: false })
   let index = 0
   return {
@@ -29,7 +29,7 @@ const logOf = async (name: string, disk: ReturnType<typeof levelDisk>): Promise<
   }
 }
 
-const bareFile = (path: string): Contender => {
+const bareFile = (path: string): BenchClient => {
   const fd = openSync(path, 'a')
   return {
     name: 'bare file',
@@ -41,16 +41,16 @@ const bareFile = (path: string): Contender => {
   }
 }
 
-const round = async (c: Contender, data: Uint8Array): Promise<{ rate: number; cpuUs: number }> => {
+const round = async (c: BenchClient, data: Uint8Array): Promise<{ rate: number; cpuUs: number }> => {
   const cpu = process.cpuUsage()
-  const began = performance.now()
+  const startedAt = performance.now()
   let n = 0
-  while (performance.now() - began < ROUND_MS) {
+  while (performance.now() - startedAt < ROUND_MS) {
     await c.append(data)
     n++
   }
   const used = process.cpuUsage(cpu)
-  return { rate: (n * 1000) / (performance.now() - began), cpuUs: (used.user + used.system) / n }
+  return { rate: (n * 1000) / (performance.now() - startedAt), cpuUs: (used.user + used.system) / n }
 }
 
 const rounds = Number(process.argv[2] ?? 7)
@@ -58,14 +58,14 @@ const dir = await mkdtemp(join(process.argv[3] ?? tmpdir(), 'skep-bench-log-'))
 try {
   for (const size of SIZES) {
     const data = Uint8Array.from({ length: size }, (_, i) => (i * 31) & 255)
-    const contenders = [
+    const clients = [
       bareFile(join(dir, `bare-${size}`)),
       await logOf('classic-level', levelDisk(join(dir, `level-${size}`))),
     ]
-    const seen = new Map(contenders.map((c) => [c.name, { rates: [] as number[], cpu: [] as number[] }]))
-    for (const c of contenders) await round(c, data)
+    const seen = new Map(clients.map((c) => [c.name, { rates: [] as number[], cpu: [] as number[] }]))
+    for (const c of clients) await round(c, data)
     for (let i = 0; i < rounds; i++)
-      for (const c of contenders) {
+      for (const c of clients) {
         const { rate, cpuUs } = await round(c, data)
         seen.get(c.name)!.rates.push(rate)
         seen.get(c.name)!.cpu.push(cpuUs)
@@ -84,7 +84,7 @@ try {
       ]
       console.log(line.join('  '))
     }
-    for (const c of contenders) await c.close()
+    for (const c of clients) await c.close()
   }
 } finally {
   await rm(dir, { recursive: true, force: true })

@@ -119,17 +119,17 @@ function times(): Map<string, number> {
   })
   for (let round = 0; round < ROUNDS; round++)
     for (const { inbox, seen } of cases.toSorted(() => below(3) - 1)) {
-      const began = process.hrtime.bigint()
+      const startedAt = process.hrtime.bigint()
       for (let i = 0; i < BLOCK; i++) judge.authenticate(inbox, 0)
-      if (round > ROUNDS / 10) seen.push(Number(process.hrtime.bigint() - began) / BLOCK)
+      if (round > ROUNDS / 10) seen.push(Number(process.hrtime.bigint() - startedAt) / BLOCK)
     }
   return new Map(cases.map(({ name, seen }) => [name, seen.sort((a, b) => a - b)[seen.length >> 1]!]))
 }
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`)
-const began = performance.now()
+const startedAt = performance.now()
 const accepted = tryForged()
-const seconds = (performance.now() - began) / 1000
+const seconds = (performance.now() - startedAt) / 1000
 const stored = store.peerCount + bench.pendingCount
 print(`${forged} forged passkeys in ${seconds.toFixed(1)} s: ${accepted} accepted, ${stored} peers stored`)
 const found = times()

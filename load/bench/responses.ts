@@ -1,6 +1,6 @@
 // `npm run bench -- responses PEERS ANSWERS`: what is ours of a join and of an answer, without socket, log or
 // thread: datagrams in memory, the packet code, `apply`. It does the same each time, so that callgrind can
-// count its instructions and cache misses (docs/performance/benchmarks.md). Refuses: to stand for a whole
+// count its instructions and cache misses (docs/performance/benchmarks.md). It does not represent a whole
 // tracker.
 
 import { ANNOUNCE, EVENT_STARTED, swap } from '@skep/tracker/frontend/udp/protocol/constants.ts'
@@ -103,7 +103,8 @@ const response = timed(responses, (first) => {
   for (let i = 0; i < BATCH; i++) writeRequest(i, (mixInto(3, first + i) >>> 1) % store.peerCount, 0)
   return handleBatch
 })
-if (pending.count > 0 || outbox.count < BATCH) throw new Error('peers that had joined were not found in the table')
+if (pending.count > 0 || outbox.count < BATCH)
+  throw new Error('peers that had joined were not found in the table')
 process.stdout.write(
   `${store.peerCount} peers (digest ${digest(store)}): ${join} us to apply a join, ${response} us to build a response\n`,
 )

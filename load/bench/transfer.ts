@@ -125,9 +125,9 @@ const install = async (log: LogStore, machine: SwarmMachine, record: SnapshotRec
     snapshot: record,
     sync: true,
   })
-  const began = now()
+  const startedAt = now()
   await restoreSnapshot(log, machine)
-  parentPort!.postMessage({ restoredMs: now() - began })
+  parentPort!.postMessage({ restoredMs: now() - startedAt })
 }
 
 /**
@@ -184,16 +184,16 @@ class JoinLoad {
  */
 class Steps {
   private cpu = process.cpuUsage()
-  private beganMs = now()
+  private startedMs = now()
 
   begin(): void {
     this.cpu = process.cpuUsage()
-    this.beganMs = now()
+    this.startedMs = now()
   }
 
   /** Prints the step's result and starts timing the next one. */
   end(what: string, bytes: number, more: { pauseMs?: number; ms?: number } = {}): void {
-    const { pauseMs, ms = now() - this.beganMs } = more
+    const { pauseMs, ms = now() - this.startedMs } = more
     const { user, system } = process.cpuUsage(this.cpu)
     const speed = `${(ms / 1000).toFixed(2)} s, ${(bytes / ms / 1000).toFixed(0)} MB/s`
     const cpuCost = `${(((user + system) * 1000) / bytes).toFixed(2)} ns of CPU per byte`

@@ -7,13 +7,13 @@ import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setFlagsFromString } from 'node:v8'
 import { type Command, Flag, newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
-import { printErrorLines, parseOr } from '@skep/cli/errors.ts'
+import { parseOr, printErrorLines } from '@skep/cli/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import type { LoadSettings } from './load.ts'
 import { infoHashText } from './peers.ts'
 import { openBridge } from './server.ts'
 
-/** Upper limit of `--rate-most`, in requests per second. */
+/** Upper limit of `--max-rate`, in requests per second. */
 const MAX_RATE = 1_000_000
 const MAX_SOURCES = 64
 const MAX_LIST_LENGTH = 1_000_000
@@ -27,7 +27,7 @@ type Options = {
   timeout: number
   retransmit: number
   window: number
-  rateMost: number
+  maxRate: number
   sources: number
   engine: 'auto' | 'mmsg' | 'dgram'
   iOwnThisTracker?: boolean
@@ -42,11 +42,26 @@ function command(): Command {
     .option('--port <n>', 'Port on 127.0.0.1 for scripts. 0 picks a free port.', wholeNumber(0, 65_535), 0)
     .option('--file <path>', 'Store the port and token in this file. The BRIDGE variable may name the file.')
     .option('--scripts <folder>', 'Write the k6 module and scenarios to this folder, and exit.')
-    .option('--timeout <s>', 'Time after which a request without a response counts as lost.', wholeNumber(1, 3600), 5)
+    .option(
+      '--timeout <s>',
+      'Time after which a request without a response counts as lost.',
+      wholeNumber(1, 3600),
+      5,
+    )
     .option('--retransmit <s>', 'Retransmit after s x 2^n seconds, as in BEP 15.', wholeNumber(1, 3600), 15)
-    .option('--window <n>', 'Maximum number of outstanding requests in a batch that is not paced.', wholeNumber(1, 8192), 192)
-    .option('--rate-most <n>', 'Maximum number of requests per second.', wholeNumber(1, MAX_RATE), 200_000)
-    .option('--sources <n>', 'Number of local source addresses for the peers.', wholeNumber(1, MAX_SOURCES), 8)
+    .option(
+      '--window <n>',
+      'Maximum number of outstanding requests in a batch that is not paced.',
+      wholeNumber(1, 8192),
+      192,
+    )
+    .option('--max-rate <n>', 'Maximum number of requests per second.', wholeNumber(1, MAX_RATE), 200_000)
+    .option(
+      '--sources <n>',
+      'Number of local source addresses for the peers.',
+      wholeNumber(1, MAX_SOURCES),
+      8,
+    )
     .option('--seed <n>', 'Seed for the torrents and peers. Random by default.', wholeNumber(0, 2 ** 31 - 1))
     .option(
       '--list <n>',
@@ -66,10 +81,10 @@ const bridgeSettings = (options: Options, seed: number): LoadSettings => ({
   timeoutMs: options.timeout * 1000,
   retransmitMs: options.retransmit * 1000,
   window: options.window,
-  rateMost: options.rateMost,
+  maxRate: options.maxRate,
   sources: options.sources,
   engine: options.engine,
-  owned: options.iOwnThisTracker === true,
+  allowRemoteTrackers: options.iOwnThisTracker === true,
 })
 
 /** Returns the value of the `BRIDGE` variable, by which scripts find the bridge. */
@@ -80,7 +95,8 @@ export const newToken = (): string => randomBytes(24).toString('base64url')
 function readAddressFile(file: string | undefined): [number, string] | undefined {
   if (file === undefined || !existsSync(file)) return undefined
   const [, port, token] = /^http:\/\/127\.0\.0\.1:(\d+)#(\S+)\s*$/.exec(readFileSync(file, 'utf8')) ?? []
-  if (token === undefined) throw new UsageError(`${file} exists but does not contain a bridge address; choose another file`)
+  if (token === undefined)
+    throw new UsageError(`${file} exists but does not contain a bridge address; choose another file`)
   return [Number(port), token]
 }
 
@@ -97,7 +113,8 @@ function writeScripts(folder: string, { file, port }: Options): number {
     filter: (path) => !NON_SCRIPT_FILES.test(path),
   })
   if (file !== undefined && readAddressFile(file) === undefined) {
-    if (port === 0) throw new UsageError('--scripts with --file needs --port, the port on which the bridge will listen')
+    if (port === 0)
+      throw new UsageError('--scripts with --file needs --port, the port on which the bridge will listen')
     writeAddressFile(file, bridgeAddress(port, newToken()))
   }
   return OK

@@ -11,7 +11,7 @@ import type { LoadSockets } from '../generator/sockets.ts'
 import { faultsOf, read32 } from '../generator/verify.ts'
 import { Job } from './job.ts'
 import { type AnnounceFields, writeAnnounce } from './packets.ts'
-import { type Announced, portOf, type SourceLayout, socketOf, writeInfoHash } from './peers.ts'
+import { type AnnouncedPeers, portOf, type SourceLayout, socketOf, writeInfoHash } from './peers.ts'
 import type { LoadStats } from './statistics.ts'
 
 export type Settings = {
@@ -27,7 +27,7 @@ export type Settings = {
    */
   readonly window: number
   /** Maximum requests per second. */
-  readonly rateMost: number
+  readonly maxRate: number
   /** BEP 41 options appended to each announce. */
   readonly options: Uint8Array
 }
@@ -70,10 +70,10 @@ const IDLE = new Job(
 export class Exchange {
   private readonly io: LoadSockets
   private readonly places: SourceLayout
-  private readonly announced: Announced
-  private readonly ledger: LoadStats
+  private readonly announced: AnnouncedPeers
+  private readonly stats: LoadStats
   private readonly settings: Settings
-  private readonly flights: InFlight
+  private readonly inFlight: InFlight
   private readonly jobs: Job[] = []
   /**
    * Per slot: the owning job, the deadline, the next retransmission time and the number of retransmissions.
@@ -93,7 +93,7 @@ export class Exchange {
   private readonly unsent: number[][]
   private readonly lengths: Int32Array
   private readonly fields: AnnounceFields
-  private sweptAt = 0
+  private lastSweepAt = 0
   private lastReceivedAt = Number.NEGATIVE_INFINITY
   private filledAt = 0
   private allowance = 0
@@ -101,17 +101,17 @@ export class Exchange {
   constructor(
     io: LoadSockets,
     places: SourceLayout,
-    announced: Announced,
-    ledger: LoadStats,
+    announced: AnnouncedPeers,
+    stats: LoadStats,
     settings: Settings,
   ) {
     this.io = io
     this.places = places
     this.announced = announced
-    this.ledger = ledger
+    this.stats = stats
     this.settings = settings
-    this.flights = new InFlight(SLOTS, io.count, mix(settings.seed, SLOTS))
-    const size = this.flights.room
+    this.inFlight = new InFlight(SLOTS, io.count, mix(settings.seed, SLOTS))
+    const size = this.inFlight.freeSlots
     this.jobOf = new Array(size).fill(IDLE)
     this.endAt = new Float64Array(size)
     this.retransmitAt = new Float64Array(size)
@@ -121,7 +121,7 @@ export class Exchange {
     this.idAt = new Float64Array(io.count).fill(Number.NEGATIVE_INFINITY)
     this.connectSentAt = new Float64Array(io.count).fill(Number.NEGATIVE_INFINITY)
     this.unsent = Array.from({ length: io.count }, () => [])
-    this.lengths = new Int32Array(io.slotsMost)
+    this.lengths = new Int32Array(io.maxSlots)
     const none = { idHigh: 0, idLow: 0, transaction: 0, torrent: 0, peer: 0, left: 0, event: 0 }
     this.fields = { ...none, seed: settings.seed, numwant: 0, port: 0 }
   }
@@ -139,9 +139,9 @@ export class Exchange {
    * Runs one iteration: receives responses, handles timeouts and sends requests. Returns true if anything was
    * received.
    */
-  turn(now: number): boolean {
+  iterate(now: number): boolean {
     const received = this.receive()
-    if (now - this.sweptAt >= SWEEP_MS) this.sweep(now)
+    if (now - this.lastSweepAt >= SWEEP_MS) this.sweep(now)
     this.fill(now)
     for (let k = 0; k < this.io.count; k++) this.flush(k, now)
     return received
@@ -150,7 +150,7 @@ export class Exchange {
   close(): void {
     for (const job of this.jobs.splice(0)) {
       job.lost += job.waiting
-      job.held += job.ask.n - job.next
+      job.held += job.request.n - job.next
       job.done(job)
     }
     this.io.close()
@@ -158,30 +158,31 @@ export class Exchange {
 
   /** Queues the jobs' requests in arrival order, as far as the window and the rate limit allow. */
   private fill(now: number): void {
-    const { flights, settings, jobs, places } = this
+    const { inFlight, settings, jobs, places } = this
     const owed = Math.min(now - this.filledAt, BURST_MS)
     this.allowance = Math.min(
-      this.allowance + (owed * settings.rateMost) / 1000,
-      Math.max(1, (BURST_MS * settings.rateMost) / 1000),
+      this.allowance + (owed * settings.maxRate) / 1000,
+      Math.max(1, (BURST_MS * settings.maxRate) / 1000),
     )
     this.filledAt = now
     let budget = Math.min(
       MAX_SENDS_PER_ITERATION,
       Math.floor(this.allowance),
-      flights.room - 3 * this.io.count,
+      inFlight.freeSlots - 3 * this.io.count,
     )
     // Refill only when half the window is free, because a datagram sent alone costs several times as much.
-    const room = flights.room - (SLOTS - settings.window)
+    const room = inFlight.freeSlots - (SLOTS - settings.window)
     const reserve = room >= settings.window >> 1 ? SLOTS - settings.window : SLOTS
     for (let j = 0; j < jobs.length && budget > 0; j++) {
       const job = jobs[j]!
-      const { ask } = job
-      const reserved = ask.n > 1 && ask.spreadMs === 0 ? reserve : 0
-      while (budget > 0 && job.next < ask.n && flights.room > reserved && job.due() <= now) {
-        const peer = ask.peer + job.next++
-        const torrent = ask.torrents === 1 ? ask.torrent : ask.torrent + torrentOf(peer, ask.torrents)
+      const { request } = job
+      const reserved = request.n > 1 && request.spreadMs === 0 ? reserve : 0
+      while (budget > 0 && job.next < request.n && inFlight.freeSlots > reserved && job.due() <= now) {
+        const peer = request.peer + job.next++
+        const torrent =
+          request.torrents === 1 ? request.torrent : request.torrent + torrentOf(peer, request.torrents)
         const k = socketOf(places, peer)
-        const slot = flights.take(KIND_JOB, k, torrent, peer, now)
+        const slot = inFlight.allocate(KIND_JOB, k, torrent, peer, now)
         this.jobOf[slot] = job
         this.endAt[slot] = now + settings.timeoutMs
         this.retransmitAt[slot] = now + settings.retransmitMs
@@ -198,12 +199,12 @@ export class Exchange {
   private flush(k: number, now: number): void {
     const slots = this.unsent[k]!
     if (slots.length === 0) return
-    const connects = this.jobOf[slots[0]!]!.ask.action === CONNECT
+    const connects = this.jobOf[slots[0]!]!.request.action === CONNECT
     if (!connects && now - this.idAt[k]! > ID_RENEW_MS) {
       if (now - this.connectSentAt[k]! > CONNECT_RETRY_MS) this.sendConnect(k, now)
       if (now - this.idAt[k]! > ID_LIFE_MS) return
     }
-    const { io, flights } = this
+    const { io, inFlight } = this
     const noOptions = this.settings.options.length === 0
     const refused: number[] = []
     for (let from = 0; from < slots.length; ) {
@@ -212,7 +213,7 @@ export class Exchange {
       // Announces of equal size are sent as one buffer, which the kernel segments (UDP GSO).
       if (noOptions && this.isAnnounce(slots[from]!)) {
         while (
-          count < io.segmentsMost &&
+          count < io.maxSegments &&
           from + count < slots.length &&
           this.isAnnounce(slots[from + count]!)
         ) {
@@ -221,82 +222,82 @@ export class Exchange {
         }
         left = io.sendSegments(k, count, 98)
       } else {
-        while (count < io.slotsMost && from + count < slots.length) {
+        while (count < io.maxSlots && from + count < slots.length) {
           this.lengths[count] = this.write(io.slots, count * io.slotBytes, k, slots[from + count]!)
           count++
         }
         left = io.sendSlots(k, count, this.lengths)
       }
-      this.ledger.counts.sent += left
+      this.stats.counts.sent += left
       // Datagrams that the kernel did not accept are retried in the next iteration.
       for (let i = from + left; i < from + count; i++) refused.push(slots[i]!)
       from += count
     }
-    for (const slot of slots) if (this.tries[slot] === 0) flights.sentAt[slot] = now
+    for (const slot of slots) if (this.tries[slot] === 0) inFlight.sentAt[slot] = now
     this.unsent[k] = refused
   }
 
   private isAnnounce(slot: number): boolean {
-    const { action } = this.jobOf[slot]!.ask
-    return this.flights.kind[slot] === KIND_JOB && (action === ANNOUNCE || action === 3)
+    const { action } = this.jobOf[slot]!.request
+    return this.inFlight.kind[slot] === KIND_JOB && (action === ANNOUNCE || action === 3)
   }
 
   private write(out: Uint8Array, at: number, k: number, slot: number): number {
-    const { flights, settings } = this
+    const { inFlight, settings } = this
     const job = this.jobOf[slot]!
     if (this.isAnnounce(slot)) {
       this.writeAnnounce(out, at, k, slot)
       out.set(settings.options, at + 98)
       return 98 + settings.options.length
     }
-    const transaction = flights.transaction[slot]!
+    const transaction = inFlight.transaction[slot]!
     if (!job.scrapes) {
       writeConnect(out, at, transaction)
       return 16
     }
     writeScrape(out, at, transaction, this.idHigh[k]!, this.idLow[k]!)
-    const { torrent, torrents, hashes } = job.ask
-    const first = flights.torrent[slot]! - torrent
+    const { torrent, torrents, hashes } = job.request
+    const first = inFlight.torrent[slot]! - torrent
     for (let i = 0; i < hashes; i++)
       writeInfoHash(out, at + 16 + 20 * i, settings.seed, torrent + ((first + i) % torrents))
     return 16 + 20 * hashes
   }
 
   private writeAnnounce(out: Uint8Array, at: number, k: number, slot: number): void {
-    const { fields, flights } = this
-    const { ask } = this.jobOf[slot]!
-    const peer = flights.rank[slot]!
+    const { fields, inFlight } = this
+    const { request } = this.jobOf[slot]!
+    const peer = inFlight.rank[slot]!
     fields.idHigh = this.idHigh[k]!
     fields.idLow = this.idLow[k]!
-    fields.transaction = flights.transaction[slot]!
-    fields.torrent = flights.torrent[slot]!
+    fields.transaction = inFlight.transaction[slot]!
+    fields.torrent = inFlight.torrent[slot]!
     fields.peer = peer
-    fields.left = ask.n > 1 && (mix(peer, 0x5eed) & 0xff) < ask.seeders ? 0 : ask.left
-    fields.event = ask.event
-    fields.numwant = ask.numwant
+    fields.left = request.n > 1 && (mix(peer, 0x5eed) & 0xff) < request.seeders ? 0 : request.left
+    fields.event = request.event
+    fields.numwant = request.numwant
     fields.port = portOf(this.places, peer)
     this.announced.add(fields.torrent, peer)
     writeAnnounce(out, at, fields)
   }
 
   private sendConnect(k: number, now: number): void {
-    if (this.flights.room === 0) return
-    const slot = this.flights.take(KIND_CONNECT, k, 0, 0, now)
+    if (this.inFlight.freeSlots === 0) return
+    const slot = this.inFlight.allocate(KIND_CONNECT, k, 0, 0, now)
     this.jobOf[slot] = IDLE
     this.endAt[slot] = now + CONNECT_RETRY_MS
     this.retransmitAt[slot] = Number.POSITIVE_INFINITY
     this.tries[slot] = 0
     this.connectSentAt[k] = now
     this.lengths[0] = 16
-    writeConnect(this.io.slots, 0, this.flights.transaction[slot]!)
-    this.ledger.counts.sent += this.io.sendSlots(k, 1, this.lengths)
+    writeConnect(this.io.slots, 0, this.inFlight.transaction[slot]!)
+    this.stats.counts.sent += this.io.sendSlots(k, 1, this.lengths)
   }
 
   private receive(): boolean {
     const { io } = this
     let received = false
     for (let k = 0; k < io.count; k++) {
-      if (!io.came(k)) continue
+      if (!io.isReadable(k)) continue
       const n = io.receive(k)
       if (n <= 0) continue
       received = true
@@ -308,30 +309,30 @@ export class Exchange {
   }
 
   private onResponse(k: number, at: number, length: number, now: number): void {
-    const { flights, ledger } = this
-    const { tally } = ledger
+    const { inFlight, stats } = this
+    const { tally } = stats
     const bytes = this.io.inBytes
     if (length < 8) {
       tally.wrongLength++
       return
     }
     const transaction = read32(bytes, at + 4)
-    const slot = flights.find(transaction, k)
+    const slot = inFlight.find(transaction, k)
     if (slot < 0) {
-      if (flights.wasOurs(transaction)) tally.lateAnswer++
+      if (inFlight.wasIssued(transaction)) tally.lateResponse++
       else tally.unknownTransaction++
       return
     }
     const job = this.jobOf[slot]!
     const action = read32(bytes, at)
     if (action === ERROR) {
-      this.refused(k, slot, at, length)
+      this.onErrorResponse(k, slot, at, length)
       return
     }
-    const waited = now - flights.sentAt[slot]!
+    const waited = now - inFlight.sentAt[slot]!
     const before = faultsOf(tally)
     const wanted = job.scrapes ? SCRAPE : this.isAnnounce(slot) ? ANNOUNCE : CONNECT
-    ledger.answered(wanted, waited)
+    stats.answered(wanted, waited)
     if (action !== wanted) tally.wrongAction++
     else if (wanted === CONNECT) {
       if (length < 16) tally.wrongLength++
@@ -346,30 +347,30 @@ export class Exchange {
         bytes,
         at,
         length,
-        flights.torrent[slot]!,
-        flights.rank[slot]!,
+        inFlight.torrent[slot]!,
+        inFlight.rank[slot]!,
         tally,
       )
-      ledger.counts.peers += peers
+      stats.counts.peers += peers
       job.peers += peers
       job.interval = read32(bytes, at + 8) >>> 0
       job.leechers = read32(bytes, at + 12) >>> 0
       job.seeders = read32(bytes, at + 16) >>> 0
     }
     job.violations += faultsOf(tally) - before
-    job.took(waited)
+    job.recordLatency(waited)
     this.release(slot)
   }
 
   private onScrapeResponse(job: Job, slot: number, at: number, length: number): void {
-    const { tally } = this.ledger
+    const { tally } = this.stats
     const bytes = this.io.inBytes
-    const { hashes, torrent, torrents } = job.ask
+    const { hashes, torrent, torrents } = job.request
     if (length !== 8 + 12 * hashes) {
       tally.wrongLength++
       return
     }
-    const first = this.flights.torrent[slot]! - torrent
+    const first = this.inFlight.torrent[slot]! - torrent
     for (let i = 0, q = at + 8; i < hashes; i++, q += 12) {
       job.seeders = read32(bytes, q) >>> 0
       job.completed = read32(bytes, q + 4) >>> 0
@@ -382,66 +383,66 @@ export class Exchange {
    * Handles an error response. A rejected connection ID is renewed once. Any other error completes the
    * request.
    */
-  private refused(k: number, slot: number, at: number, length: number): void {
+  private onErrorResponse(k: number, slot: number, at: number, length: number): void {
     const text = Buffer.from(this.io.inBytes.subarray(at + 8, at + Math.min(length, 120))).toString('latin1')
     const job = this.jobOf[slot]!
     if (/connection/i.test(text) && this.tries[slot]! < RENEWED) {
-      this.ledger.tally.staleConnectionId++
+      this.stats.tally.staleConnectionId++
       this.tries[slot]! |= RENEWED
       this.idAt[k] = Number.NEGATIVE_INFINITY
       this.unsent[k]!.push(slot)
       return
     }
-    this.ledger.error(text)
+    this.stats.error(text)
     job.errors++
     this.release(slot)
   }
 
   /** Retransmits or times out overdue requests, and gives up on requests that could not be sent in time. */
   private sweep(now: number): void {
-    const { flights, settings, ledger } = this
-    this.sweptAt = now
-    ledger.tick(now)
+    const { inFlight, settings, stats } = this
+    this.lastSweepAt = now
+    stats.tick(now)
     for (let slot = 0; slot < this.endAt.length; slot++) {
-      if (flights.kind[slot] === 0) continue
-      if (now >= this.endAt[slot]!) this.lose(slot)
-      else if (now >= this.retransmitAt[slot]! && now - this.idAt[flights.socket[slot]!]! <= ID_LIFE_MS) {
+      if (inFlight.kind[slot] === 0) continue
+      if (now >= this.endAt[slot]!) this.markLost(slot)
+      else if (now >= this.retransmitAt[slot]! && now - this.idAt[inFlight.socket[slot]!]! <= ID_LIFE_MS) {
         this.tries[slot]!++
         this.retransmitAt[slot] = now + settings.retransmitMs * 2 ** (this.tries[slot]! & (RENEWED - 1))
         this.jobOf[slot]!.retransmitted++
-        ledger.counts.retransmitted++
-        this.unsent[flights.socket[slot]!]!.push(slot)
+        stats.counts.retransmitted++
+        this.unsent[inFlight.socket[slot]!]!.push(slot)
       }
     }
     const silent = now - this.lastReceivedAt > settings.timeoutMs
     for (let j = this.jobs.length - 1; j >= 0; j--) {
       const job = this.jobs[j]!
-      const left = job.ask.n - job.next
+      const left = job.request.n - job.next
       if (left === 0 || now - job.due() < settings.timeoutMs) continue
       // If the tracker is silent, that is why the window is full, so count the requests as lost.
       if (silent) job.lost += left
       else job.held += left
-      ledger.counts[silent ? 'lost' : 'held'] += left
-      job.next = job.ask.n
+      stats.counts[silent ? 'lost' : 'held'] += left
+      job.next = job.request.n
       this.finish(job)
     }
   }
 
-  private lose(slot: number): void {
-    const waiting = this.unsent[this.flights.socket[slot]!]!
+  private markLost(slot: number): void {
+    const waiting = this.unsent[this.inFlight.socket[slot]!]!
     const at = waiting.indexOf(slot)
     if (at >= 0) waiting.splice(at, 1)
-    if (this.flights.kind[slot] === KIND_JOB) {
+    if (this.inFlight.kind[slot] === KIND_JOB) {
       this.jobOf[slot]!.lost++
-      this.ledger.counts.lost++
+      this.stats.counts.lost++
     }
     this.release(slot)
   }
 
   private release(slot: number): void {
     const job = this.jobOf[slot]!
-    const belongsToJob = this.flights.kind[slot] === KIND_JOB
-    this.flights.release(slot)
+    const belongsToJob = this.inFlight.kind[slot] === KIND_JOB
+    this.inFlight.release(slot)
     this.jobOf[slot] = IDLE
     if (!belongsToJob) return
     job.waiting--
@@ -449,7 +450,7 @@ export class Exchange {
   }
 
   private finish(job: Job): void {
-    if (job.waiting > 0 || job.next < job.ask.n) return
+    if (job.waiting > 0 || job.next < job.request.n) return
     const at = this.jobs.indexOf(job)
     if (at < 0) return
     this.jobs.splice(at, 1)

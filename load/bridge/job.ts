@@ -23,7 +23,7 @@ export type JobRequest = {
 }
 
 export class Job {
-  readonly ask: JobRequest
+  readonly request: JobRequest
   readonly at: number
   /** Number of requests started so far. `waiting` counts those that are still in flight. */
   next = 0
@@ -45,27 +45,27 @@ export class Job {
   readonly done: (job: Job) => void
 
   constructor(ask: JobRequest, at: number, done: (job: Job) => void) {
-    this.ask = ask
+    this.request = ask
     this.at = at
     this.done = done
     this.latencies = ask.want === record.WANT_NONE ? NONE : new Float32Array(ask.n)
   }
 
   get scrapes(): boolean {
-    return this.ask.action === record.SCRAPE || this.ask.action === record.MANY_SCRAPES
+    return this.request.action === record.SCRAPE || this.request.action === record.MANY_SCRAPES
   }
 
   get many(): boolean {
-    return this.ask.action >= record.MANY_ANNOUNCES
+    return this.request.action >= record.MANY_ANNOUNCES
   }
 
   /** Returns the time at which the next request is due. */
   due(): number {
-    const { spreadMs, n } = this.ask
+    const { spreadMs, n } = this.request
     return spreadMs === 0 ? this.at : this.at + (this.next * spreadMs) / n
   }
 
-  took(milliseconds: number): void {
+  recordLatency(milliseconds: number): void {
     if (this.latencies.length > 0) this.latencies[this.answered] = milliseconds
     if (milliseconds > this.longest) this.longest = milliseconds
     this.answered++
@@ -107,7 +107,8 @@ export function readJobRequest(words: Uint32Array, at: number): JobRequest | str
   if (ask.peer + ask.n > record.MAX_PEERS) return `peer numbers must be below ${record.MAX_PEERS}`
   if (ask.hashes > record.MAX_SCRAPE_HASHES)
     return `a scrape may have at most ${record.MAX_SCRAPE_HASHES} info_hashes`
-  if (ask.spreadMs > record.MAX_SPREAD_MS) return `a batch may be spread over at most ${record.MAX_SPREAD_MS} ms`
+  if (ask.spreadMs > record.MAX_SPREAD_MS)
+    return `a batch may be spread over at most ${record.MAX_SPREAD_MS} ms`
   return ask
 }
 
@@ -116,13 +117,19 @@ const LEFT = 0x3200_0000
 
 /** Encodes the result record of a finished job. */
 export function encodeJobResult(job: Job): Uint8Array {
-  const { ask } = job
+  const { request } = job
   const status =
-    job.held > 0 ? record.HELD : job.errors > 0 ? record.ERRED : job.lost > 0 ? record.LOST : record.ANSWERED
+    job.held > 0
+      ? record.HELD
+      : job.errors > 0
+        ? record.ERROR_RESPONSE
+        : job.lost > 0
+          ? record.LOST
+          : record.ANSWERED
   if (!job.many) {
     const words = new Uint32Array(record.RECORD_WORDS)
-    words[0] = ask.action | (status << 8) | (Math.min(job.peers, 0xffff) << 16)
-    words[1] = ask.id
+    words[0] = request.action | (status << 8) | (Math.min(job.peers, 0xffff) << 16)
+    words[1] = request.id
     new Float32Array(words.buffer)[2] = job.longest
     words[3] = job.interval
     words[4] = job.leechers
@@ -136,9 +143,9 @@ export function encodeJobResult(job: Job): Uint8Array {
     Math.ceil((2 * record.RECORD_WORDS + latencies.length) / record.RECORD_WORDS) * record.RECORD_WORDS,
   )
   const floats = new Float32Array(words.buffer)
-  words[0] = ask.action | (status << 8)
+  words[0] = request.action | (status << 8)
   words.set(
-    [ask.id, job.answered, job.lost, job.errors, job.held, job.violations, job.retransmitted, job.peers],
+    [request.id, job.answered, job.lost, job.errors, job.held, job.violations, job.retransmitted, job.peers],
     1,
   )
   floats[9] = job.longest
@@ -147,9 +154,9 @@ export function encodeJobResult(job: Job): Uint8Array {
   return new Uint8Array(words.buffer)
 }
 
-function requestedLatencies({ ask, latencies, answered }: Job): Float32Array {
+function requestedLatencies({ request, latencies, answered }: Job): Float32Array {
   const all = latencies.subarray(0, answered)
-  if (ask.want !== record.WANT_QUANTILES || answered <= record.QUANTILES) return all
+  if (request.want !== record.WANT_QUANTILES || answered <= record.QUANTILES) return all
   all.sort()
   return Float32Array.from(
     { length: record.QUANTILES },

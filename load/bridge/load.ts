@@ -7,14 +7,14 @@ import type { LoadSockets } from '../generator/sockets.ts'
 import { defaultSources, isLocal, openSources, readTarget, TargetError } from '../generator/target.ts'
 import { Exchange, type Settings } from './exchange.ts'
 import { Job, type JobRequest } from './job.ts'
-import { Announced } from './peers.ts'
+import { AnnouncedPeers } from './peers.ts'
 import { LoadStats, type Report } from './statistics.ts'
 
 export type LoadSettings = Omit<Settings, 'options'> & {
   readonly sources: number
   readonly engine: 'auto' | 'mmsg' | 'dgram'
   /** True if scripts may name trackers on other machines (`--i-own-this-tracker`). */
-  readonly owned: boolean
+  readonly allowRemoteTrackers: boolean
 }
 
 /** Receive buffer size. It holds a response with 74 IPv6 peers, with room to detect an oversized one. */
@@ -31,17 +31,17 @@ export class Load {
   readonly engine: string
   private readonly io: LoadSockets
   private readonly exchange: Exchange
-  private readonly ledger: LoadStats
+  private readonly stats: LoadStats
   private asleep = false
   private scheduled = false
   private closed = false
 
-  private constructor(url: string, io: LoadSockets, exchange: Exchange, ledger: LoadStats) {
+  private constructor(url: string, io: LoadSockets, exchange: Exchange, stats: LoadStats) {
     this.url = url
     this.engine = io.engine
     this.io = io
     this.exchange = exchange
-    this.ledger = ledger
+    this.stats = stats
   }
 
   /**
@@ -50,7 +50,7 @@ export class Load {
    */
   static async open(url: string, crowd: number, settings: LoadSettings): Promise<Load> {
     const target = await readTarget(url)
-    if (!isLocal(target) && !settings.owned)
+    if (!isLocal(target) && !settings.allowRemoteTrackers)
       throw new TargetError(
         `${target.address} is not this machine. Load-testing another party's tracker is an attack. If the tracker is yours, start the bridge with --i-own-this-tracker`,
       )
@@ -62,17 +62,22 @@ export class Load {
     )
     const crowds = await defaultSources(target, settings.sources * (crowd + 1))
     const sources = crowds.slice(-settings.sources)
-    const { io, homes, raw } = await openSources(target, sources, {
+    const { io, sourceLayout, raw } = await openSources(target, sources, {
       engine: settings.engine,
-      answerBytes: RESPONSE_BYTES,
+      maxResponseBytes: RESPONSE_BYTES,
     })
-    const ledger = new LoadStats()
-    const announced = new Announced(homes, target.family, raw)
-    return new Load(url, io, new Exchange(io, homes, announced, ledger, { ...settings, options }), ledger)
+    const stats = new LoadStats()
+    const announced = new AnnouncedPeers(sourceLayout, target.family, raw)
+    return new Load(
+      url,
+      io,
+      new Exchange(io, sourceLayout, announced, stats, { ...settings, options }),
+      stats,
+    )
   }
 
   /** Starts a job for each request. Each job finishes within twice the timeout. */
-  ask(requests: readonly JobRequest[], done: (job: Job) => void): void {
+  request(requests: readonly JobRequest[], done: (job: Job) => void): void {
     const now = performance.now()
     for (const request of requests) this.exchange.add(new Job(request, now, done))
     if (this.scheduled) return
@@ -83,11 +88,11 @@ export class Load {
 
   /** Resets the statistics. */
   begin(): void {
-    this.ledger.begin()
+    this.stats.begin()
   }
 
   report(): Report {
-    return this.ledger.report(performance.now())
+    return this.stats.report(performance.now())
   }
 
   close(): void {
@@ -103,7 +108,7 @@ export class Load {
 
   private iterate(): void {
     this.scheduled = false
-    const received = this.exchange.turn(performance.now())
+    const received = this.exchange.iterate(performance.now())
     if (this.asleep || !this.exchange.busy) return
     this.asleep = true
     this.io.ready(received ? 0 : SLEEP_MS, this.wake)

@@ -67,7 +67,7 @@ export function writePeerId(out: Uint8Array, at: number, seed: number, peer: num
  * Validates responses against the announced peers. A peer is identified by torrent, address and port. If all
  * sources share one address, the address is ignored, because NAT may change it.
  */
-export class Announced {
+export class AnnouncedPeers {
   private readonly places: SourceLayout
   private readonly addresses: Map<number, number>
   private readonly peerBytes: number
@@ -120,7 +120,7 @@ export class Announced {
       const address = this.places.addresses === 1 ? 0 : (this.addresses.get(read32(bytes, q)) ?? -1)
       const key = keyOf(torrent, address, (bytes[q + 4]! << 8) | bytes[q + 5]!)
       if (address < 0 || this.known[this.find(key)] !== key) tally.foreignPeer++
-      else if (key === own) tally.askerReturned++
+      else if (key === own) tally.selfReturned++
       else if (this.isDuplicate(key)) tally.duplicatePeer++
     }
     return peers

@@ -22,10 +22,10 @@ async function open(t: TestContext, timeoutMs = 30_000): Promise<Bridge> {
     timeoutMs,
     retransmitMs: 15_000,
     window: 64,
-    rateMost: 100_000,
+    maxRate: 100_000,
     sources: 4,
     engine: 'auto',
-    owned: false,
+    allowRemoteTrackers: false,
   })
   t.after(() => bridge.close())
   return bridge

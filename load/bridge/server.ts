@@ -134,7 +134,7 @@ async function serveRequest(
     if (typeof requests === 'string') throw new RequestError(400, requests)
     const results: Uint8Array[] = []
     const load = await loadOf(target)
-    load.ask(requests, (job) => {
+    load.request(requests, (job) => {
       if (results.push(encodeJobResult(job)) === requests.length)
         send('application/octet-stream', Buffer.concat(results))
     })
@@ -202,6 +202,6 @@ function serveWebSocket(webSocket: WebSocket, load: Load): void {
     waiting += requests.length
     if (waiting > MAX_PENDING_RECORDS)
       return webSocket.close(POLICY, `more than ${MAX_PENDING_RECORDS} requests are waiting for responses`)
-    load.ask(requests, done)
+    load.request(requests, done)
   })
 }

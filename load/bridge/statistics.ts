@@ -68,7 +68,7 @@ export class LoadStats {
   private lineMs = 1000
   private startMs = -1
   private lineAt = 0
-  private before = { sent: 0, answered: 0, lost: 0 }
+  private commandPrefix = { sent: 0, answered: 0, lost: 0 }
 
   /** Records a response. `action` is an index into `ACTIONS`. */
   answered(action: number, milliseconds: number): void {
@@ -90,7 +90,7 @@ export class LoadStats {
     this.lines = []
     this.lineMs = 1000
     this.startMs = -1
-    this.before = { sent: 0, answered: 0, lost: 0 }
+    this.commandPrefix = { sent: 0, answered: 0, lost: 0 }
   }
 
   /** Appends the time series points that are complete. Call it several times per second. */
@@ -103,14 +103,14 @@ export class LoadStats {
       const { sent, answered, lost } = this.counts
       this.lines.push({
         at: (this.lineAt - this.startMs) / 1000,
-        sent: sent - this.before.sent,
-        answered: answered - this.before.answered,
-        lost: lost - this.before.lost,
+        sent: sent - this.commandPrefix.sent,
+        answered: answered - this.commandPrefix.answered,
+        lost: lost - this.commandPrefix.lost,
         p50: this.now.quantile(0.5),
         p99: this.now.quantile(0.99),
         longest: this.now.longest,
       })
-      this.before = { sent, answered, lost }
+      this.commandPrefix = { sent, answered, lost }
       this.now.clear()
       this.lineAt += this.lineMs
       if (this.lines.length >= MAX_POINTS) this.halve()

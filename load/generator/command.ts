@@ -10,9 +10,9 @@ import { fixed, short, table } from '../stats/table.ts'
 import { Generator } from './generator.ts'
 import { type Measured, measure, type Progress } from './measure.ts'
 import { buildModel, type Shape, swarmLimit } from './model.ts'
-import type { Work } from './sender.ts'
+import type { Workload } from './sender.ts'
 import { defaultSources, isLocal, openSources, readTarget, TargetError } from './target.ts'
-import { FAULTS, REMARKS } from './verify.ts'
+import { FAULTS, WARNINGS } from './verify.ts'
 
 /** Upper limit of `--seconds`. */
 const MAX_SECONDS = 3600
@@ -130,7 +130,7 @@ export type Report = {
   readonly target: string
   readonly engine: 'mmsg' | 'dgram'
   readonly shape: Shape
-  readonly work: Work
+  readonly work: Workload
   readonly preload?: { readonly missing: number; readonly seconds: number }
   /** Resident bytes that the preload added per peer. Absent without `--pid` or with `--no-preload`. */
   readonly bytesPerPeer?: number
@@ -176,13 +176,16 @@ async function load(text: string, options: Options): Promise<Report> {
   const model = buildModel(shape)
   const family = target.family
   const sources = options.source ?? (await defaultSources(target, options.sources))
-  const { io, homes, raw } = await openSources(target, sources, { engine: options.engine, answerBytes: 2048 })
+  const { io, sourceLayout, raw } = await openSources(target, sources, {
+    engine: options.engine,
+    maxResponseBytes: 2048,
+  })
   const largest = model.start[model.largest + 1]! - model.start[model.largest]!
-  if (largest > swarmLimit(homes))
+  if (largest > swarmLimit(sourceLayout))
     throw new TargetError(
-      `the largest swarm has ${largest} peers, but these source addresses allow only ${swarmLimit(homes)}; raise --sources or lower --skew`,
+      `the largest swarm has ${largest} peers, but these source addresses allow only ${swarmLimit(sourceLayout)}; raise --sources or lower --skew`,
     )
-  const generator = new Generator(io, model, { homes, family, raw, loaded: !options.preload, seed })
+  const generator = new Generator(io, model, { sourceLayout, family, raw, loaded: !options.preload, seed })
   const work = workOf(options)
   const showProgress = process.stderr.isTTY
     ? (line: string) => process.stderr.write(`\r\x1b[K${line}`)
@@ -229,7 +232,7 @@ async function load(text: string, options: Options): Promise<Report> {
   }
 }
 
-const workOf = (options: Options): Work => ({
+const workOf = (options: Options): Workload => ({
   mix: options.mix,
   joinsPermille: options.joins,
   numwant: options.numwant,
@@ -241,7 +244,7 @@ const workOf = (options: Options): Work => ({
 })
 
 const progressLine = (live: Progress, seconds: number): string =>
-  `${fixed(live.elapsedMs / 1000, 1)}/${seconds} s  ${short(live.answersPerSecond)} responses/s  p99 ${fixed(live.p99Ms)} ms  lost ${live.lost}  faults ${live.faults}`
+  `${fixed(live.elapsedMs / 1000, 1)}/${seconds} s  ${short(live.responsesPerSecond)} responses/s  p99 ${fixed(live.p99Ms)} ms  lost ${live.lost}  faults ${live.faults}`
 
 function describe(report: Report): string {
   const { measured: m, shape } = report
@@ -252,7 +255,7 @@ function describe(report: Report): string {
   if (report.preload !== undefined)
     rows.push(['preload', `${fixed(report.preload.seconds)} s, ${report.preload.missing} without a response`])
   rows.push(
-    ['responses/s', short(m.answersPerSecond)],
+    ['responses/s', short(m.responsesPerSecond)],
     ['announces, scrapes, connects', `${m.counts.announces}, ${m.counts.scrapes}, ${m.counts.connects}`],
     ['first joins/s', short(m.joinsPerSecond)],
     ['peers per announce', fixed(m.peersPerAnnounce)],
@@ -262,7 +265,7 @@ function describe(report: Report): string {
       `${[m.p50Ms, m.p99Ms, m.p999Ms, m.longestMs].map((v) => fixed(v, 3)).join(', ')} ms`,
     ],
   )
-  if (report.work.rate > 0) rows.push(['held back (window full)', String(m.counts.heldBack)])
+  if (report.work.rate > 0) rows.push(['held back (window full)', String(m.counts.throttled)])
   if (m.cpuUs > 0) {
     rows.push(['server CPU', `${fixed(m.cpuUs)} us per response, ${fixed(m.serverCores)} cores`])
     rows.push([
@@ -279,7 +282,7 @@ function describe(report: Report): string {
     `${fixed(m.generatorCores)} cores${m.generatorCores > 0.9 ? " (the generator busy-polls; check the server's CPU to find the bottleneck)" : ''}`,
   ])
   for (const kind of FAULTS) if (m.tally[kind] > 0) rows.push([`FAULT ${kind}`, String(m.tally[kind])])
-  for (const kind of REMARKS) if (m.tally[kind] > 0) rows.push([`remark ${kind}`, String(m.tally[kind])])
+  for (const kind of WARNINGS) if (m.tally[kind] > 0) rows.push([`remark ${kind}`, String(m.tally[kind])])
   for (const [text, count] of Object.entries(report.errorTexts)) rows.push([`error "${text}"`, String(count)])
   rows.push([
     'verdict',

@@ -43,7 +43,7 @@ export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
   )
   const segments = new Uint8Array(MAX_SEGMENTS * SEGMENT_BYTES)
   const slots = new Uint8Array(MAX_SLOTS * SLOT_BYTES)
-  const inBytes = new Uint8Array(MAX_RECEIVE_BATCH * options.answerBytes)
+  const inBytes = new Uint8Array(MAX_RECEIVE_BATCH * options.maxResponseBytes)
   const inLengths = new Int32Array(MAX_RECEIVE_BATCH)
   let refused = 0
   const send = (k: number, bytes: Uint8Array): void =>
@@ -54,14 +54,14 @@ export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
     engine: 'dgram',
     count: sockets.length,
     segments,
-    segmentsMost: MAX_SEGMENTS,
+    maxSegments: MAX_SEGMENTS,
     sendSegments(k, count, size) {
       for (let i = 0; i < count; i++) send(k, segments.slice(i * size, (i + 1) * size))
       return count
     },
     slots,
     slotBytes: SLOT_BYTES,
-    slotsMost: MAX_SLOTS,
+    maxSlots: MAX_SLOTS,
     sendSlots(k, count, lengths) {
       for (let i = 0; i < count; i++) send(k, slots.slice(i * SLOT_BYTES, i * SLOT_BYTES + lengths[i]!))
       return count
@@ -69,17 +69,17 @@ export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
     receive(k) {
       const taken = waiting[k]!.splice(0, MAX_RECEIVE_BATCH)
       for (const [i, message] of taken.entries()) {
-        inBytes.set(message.subarray(0, options.answerBytes), i * options.answerBytes)
+        inBytes.set(message.subarray(0, options.maxResponseBytes), i * options.maxResponseBytes)
         inLengths[i] = message.length
       }
       return taken.length
     },
     inBytes,
-    inStride: options.answerBytes,
+    inStride: options.maxResponseBytes,
     inLengths,
-    refused: () => refused,
+    sendFailures: () => refused,
     wait: () => {},
-    came: (k) => waiting[k]!.length > 0,
+    isReadable: (k) => waiting[k]!.length > 0,
     ready(milliseconds, done) {
       const timer = setTimeout(() => wake(), milliseconds)
       wake = () => {

@@ -7,12 +7,12 @@ import { Generator } from './generator.ts'
 import { measure } from './measure.ts'
 import { buildModel } from './model.ts'
 import { type Misbehavior, openTracker } from './reference-tracker.case.ts'
-import type { Work } from './sender.ts'
+import type { Workload } from './sender.ts'
 import { defaultSources, openSources, type Target } from './target.ts'
 import { FAULTS, type Kind, type Tally } from './verify.ts'
 
 const SHAPE = { torrents: 20, peers: 200, skew: 2, seeders: 0.75, seed: 3 }
-const WORK: Work = {
+const WORK: Workload = {
   mix: [100, 20, 10],
   joinsPermille: 0,
   numwant: 10,
@@ -27,7 +27,7 @@ type RunResult = {
   missing: number
   unconnected: number
   tally: Tally
-  answers: number
+  responses: number
   joins: number
   peers: number
 }
@@ -37,16 +37,22 @@ async function runAgainst(
   lie: Misbehavior,
   host: string,
   engine: 'auto' | 'dgram',
-  work: Work = WORK,
+  work: Workload = WORK,
 ): Promise<RunResult> {
   const tracker = await openTracker(lie, host)
   const target: Target = { address: host, port: tracker.port, family: host.includes(':') ? 6 : 4 }
-  const { io, homes, raw } = await openSources(target, await defaultSources(target, 4), {
+  const { io, sourceLayout, raw } = await openSources(target, await defaultSources(target, 4), {
     engine,
-    answerBytes: 2048,
+    maxResponseBytes: 2048,
   })
   const model = buildModel(SHAPE)
-  const generator = new Generator(io, model, { homes, family: target.family, raw, loaded: false, seed: 1 })
+  const generator = new Generator(io, model, {
+    sourceLayout,
+    family: target.family,
+    raw,
+    loaded: false,
+    seed: 1,
+  })
   try {
     const unconnected = await generator.connect(lie === 'silence' ? 300 : 5000)
     // The misbehavior starts during the preload, so include the violations found there.
@@ -56,8 +62,8 @@ async function runAgainst(
     const measured = await measure(generator, work, { warmMs: 0, ms: 300, pids: [] })
     const tally = { ...measured.tally }
     for (const kind of Object.keys(early) as Kind[]) tally[kind] += early[kind]
-    const { answers, counts } = measured
-    return { missing, unconnected, tally, answers, joins: counts.joins, peers: measured.peersPerAnnounce }
+    const { responses, counts } = measured
+    return { missing, unconnected, tally, responses, joins: counts.joins, peers: measured.peersPerAnnounce }
   } finally {
     generator.close()
     await tracker.close()
@@ -75,11 +81,11 @@ for (const [host, engine] of [
     const result = await runAgainst('none', host, engine)
     assert.equal(result.unconnected, 0)
     assert.equal(result.missing, 0)
-    assert.ok(result.answers > 20)
+    assert.ok(result.responses > 20)
     assert.ok(result.peers > 5, 'peers were returned and read')
     assert.deepEqual(found(result.tally), [])
-    assert.equal(result.tally.askerReturned, 0)
-    assert.equal(result.tally.fewerThanThere, 0)
+    assert.equal(result.tally.selfReturned, 0)
+    assert.equal(result.tally.fewerThanAvailable, 0)
   })
 
 test('finds no violations when new peers join during the run', async () => {
@@ -91,19 +97,19 @@ test('finds no violations when new peers join during the run', async () => {
 test('does not exceed the configured rate', async () => {
   const result = await runAgainst('none', '127.0.0.1', 'auto', { ...WORK, rate: 1000, window: 64 })
   // 300 ms at 1,000 per second, plus the catch-up allowance.
-  assert.ok(result.answers > 0 && result.answers <= 320, `${result.answers} answers`)
+  assert.ok(result.responses > 0 && result.responses <= 320, `${result.responses} answers`)
 })
 
 const MISBEHAVIORS: readonly (readonly [Misbehavior, Kind])[] = [
   ['foreign peer', 'foreignPeer'],
   ['duplicate peer', 'duplicatePeer'],
-  ['asker', 'askerReturned'],
+  ['self', 'selfReturned'],
   ['count', 'wrongCounts'],
   ['scrape', 'wrongScrape'],
   ['transaction', 'unknownTransaction'],
   ['action', 'wrongAction'],
   ['short', 'wrongLength'],
-  ['error', 'errorAnswer'],
+  ['error', 'errorResponse'],
   ['stale id', 'staleConnectionId'],
 ]
 for (const [lie, kind] of MISBEHAVIORS)
@@ -115,5 +121,5 @@ for (const [lie, kind] of MISBEHAVIORS)
 test('a silent tracker leaves every source without a connection ID', async () => {
   const result = await runAgainst('silence', '127.0.0.1', 'auto')
   assert.equal(result.unconnected, 4)
-  assert.equal(result.answers, 0)
+  assert.equal(result.responses, 0)
 })

@@ -8,8 +8,8 @@ import { performance } from 'node:perf_hooks'
 import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { Latency } from '../stats/latency.ts'
 import { CONNECTING, type InFlight, JOINING, LOADING, SCRAPE_HASHES, SCRAPING } from './in-flight.ts'
-import type { Homes, Model } from './model.ts'
-import { RequestSender, type Work } from './sender.ts'
+import type { Model, SourceLayout } from './model.ts'
+import { RequestSender, type Workload } from './sender.ts'
 import type { LoadSockets } from './sockets.ts'
 import { read32, Swarms, Verifier } from './verify.ts'
 
@@ -17,7 +17,7 @@ export type Counts = {
   sent: number
   lost: number
   /** At a fixed rate, the number of requests that were not sent because the window was full. */
-  heldBack: number
+  throttled: number
   announces: number
   joins: number
   scrapes: number
@@ -30,7 +30,7 @@ export type Counts = {
 const newCounts = (): Counts => ({
   sent: 0,
   lost: 0,
-  heldBack: 0,
+  throttled: 0,
   announces: 0,
   joins: 0,
   scrapes: 0,
@@ -73,7 +73,7 @@ export class Generator {
     io: LoadSockets,
     model: Model,
     options: {
-      homes: Homes
+      sourceLayout: SourceLayout
       family: 4 | 6
       raw: readonly Uint8Array[]
       loaded: boolean
@@ -84,8 +84,8 @@ export class Generator {
     this.io = io
     this.model = model
     this.swarms = new Swarms(model, options.loaded)
-    this.verifier = new Verifier(this.swarms, options.homes, options.family, options.raw)
-    this.sender = new RequestSender(io, this.swarms, options.homes, options.seed, options.lists)
+    this.verifier = new Verifier(this.swarms, options.sourceLayout, options.family, options.raw)
+    this.sender = new RequestSender(io, this.swarms, options.sourceLayout, options.seed, options.lists)
     this.flights = this.sender.flights
     // With node:dgram, responses arrive only when the event loop runs, so yield after every round.
     this.sliceMs = io.engine === 'dgram' ? 0 : SLICE_MS
@@ -113,11 +113,11 @@ export class Generator {
    * Announces every peer of the population, with retries, at up to `work.rate` per second (0 for no limit).
    * Returns the number of peers that were never acknowledged.
    */
-  async preload(work: Work, progress: (done: number) => void, deadlineMs: number): Promise<number> {
+  async preload(work: Workload, progress: (done: number) => void, deadlineMs: number): Promise<number> {
     const total = this.model.shape.peers
     this.acknowledged = new Uint8Array(total)
     this.verifier.loading = true
-    this.sender.want = work.numwant
+    this.sender.numWant = work.numwant
     const begin = performance.now()
     const until = begin + deadlineMs
     const left = (): number => total - this.counts.joins
@@ -128,7 +128,7 @@ export class Generator {
       do
         for (let k = 0; k < this.io.count; k++) {
           const now = performance.now()
-          if (due(now)) this.sender.sendLoading(k, work.window, now)
+          if (due(now)) this.sender.sendPreload(k, work.window, now)
           this.receive(k, work.verify)
         }
       while (left() > 0 && performance.now() < sliceEnd)
@@ -139,14 +139,18 @@ export class Generator {
     const missing = left()
     this.acknowledged = new Uint8Array(0)
     this.verifier.loading = false
-    this.sender.forgetLoading()
+    this.sender.clearPreloadRetries()
     if (missing === 0) this.swarms.assumeLoaded()
     this.counts = newCounts()
     return missing
   }
 
   /** Runs the load for `milliseconds` and returns the elapsed time. `each` is called between slices. */
-  async run(work: Work, milliseconds: number, each: (elapsedMs: number) => void = () => {}): Promise<number> {
+  async run(
+    work: Workload,
+    milliseconds: number,
+    each: (elapsedMs: number) => void = () => {},
+  ): Promise<number> {
     const begin = performance.now()
     const end = begin + milliseconds
     this.begin(work, begin)
@@ -165,13 +169,13 @@ export class Generator {
   /**
    * Initializes a run. Callers that drive several generators in one thread call it before the first `round`.
    */
-  begin(work: Work, now: number): void {
+  begin(work: Workload, now: number): void {
     this.due = now
-    this.sender.want = work.numwant
+    this.sender.numWant = work.numwant
   }
 
   /** Receives the outstanding responses, so that they do not spill into a later run. */
-  async drain(work: Work, milliseconds: number): Promise<void> {
+  async drain(work: Workload, milliseconds: number): Promise<void> {
     const until = performance.now() + milliseconds
     while (this.outstanding() > 0 && performance.now() < until) {
       for (let k = 0; k < this.io.count; k++) this.receive(k, work.verify)
@@ -203,10 +207,10 @@ export class Generator {
     const seen = new Set<number>()
     let shown = 0
     const first = this.model.start[t]!
-    this.sender.want = numwant
+    this.sender.numWant = numwant
     for (let i = 0; i < samples; i++) {
       const now = performance.now()
-      const slot = this.sender.askLargest(now)
+      const slot = this.sender.announceToLargestSwarm(now)
       const k = this.flights.socket[slot]!
       // Skip late responses to earlier requests.
       for (let found = false; !found && performance.now() - now < 300; ) {
@@ -229,7 +233,7 @@ export class Generator {
   }
 
   /** Sends the requests that are due and receives the available responses. */
-  round(work: Work, now: number): void {
+  round(work: Workload, now: number): void {
     if (work.rate > 0) {
       // Send due requests in bursts, rotating through the sources. A generator that has fallen behind catches
       // up on at most 10 ms.
@@ -239,7 +243,7 @@ export class Generator {
         this.due += step
         const k = this.nextSocket++ % this.io.count
         const room = Math.min(work.burst, work.window - this.flights.bySocket[k]!)
-        this.counts.heldBack += work.burst - Math.max(0, room)
+        this.counts.throttled += work.burst - Math.max(0, room)
         if (room > 0) this.sender.sendMix(k, work, room, this.due)
       }
       for (let k = 0; k < this.io.count; k++) if (this.flights.bySocket[k]! > 0) this.receive(k, work.verify)
@@ -272,14 +276,14 @@ export class Generator {
     const transaction = read32(bytes, at + 4)
     const slot = flights.find(transaction, k)
     if (slot < 0) {
-      if (flights.wasOurs(transaction)) tally.lateAnswer++
+      if (flights.wasIssued(transaction)) tally.lateResponse++
       else tally.unknownTransaction++
       return
     }
     counts.bytes += length
     this.latency.add(now - flights.sentAt[slot]!)
     const kind = flights.kind[slot]!
-    if (action === ERROR) this.errorAnswer(k, slot, at, length, now)
+    if (action === ERROR) this.onErrorResponse(k, slot, at, length, now)
     else if (kind === CONNECTING) {
       counts.connects++
       if (action !== CONNECT) tally.wrongAction++
@@ -319,7 +323,7 @@ export class Generator {
           length,
           torrent,
           rank,
-          this.sender.want,
+          this.sender.numWant,
           flights.low[slot]!,
           flights.lowSeeders[slot]!,
         )
@@ -327,7 +331,7 @@ export class Generator {
   }
 
   /** Handles an error response. A stale connection ID is renewed, and any other error is a violation. */
-  private errorAnswer(k: number, slot: number, at: number, length: number, now: number): void {
+  private onErrorResponse(k: number, slot: number, at: number, length: number, now: number): void {
     const text = Buffer.from(this.io.inBytes.subarray(at + 8, at + Math.min(length, 120))).toString('latin1')
     this.counts.errors++
     if (this.errorTexts.size < 8 || this.errorTexts.has(text))
@@ -335,8 +339,8 @@ export class Generator {
     if (/connection/i.test(text)) {
       this.verifier.tally.staleConnectionId++
       this.sender.forgetId(k, now)
-    } else this.verifier.tally.errorAnswer++
-    this.sender.loadAgain(slot)
+    } else this.verifier.tally.errorResponse++
+    this.sender.retryPreload(slot)
   }
 
   /** Counts timed-out requests as lost. Call it every few milliseconds. */
@@ -345,7 +349,7 @@ export class Generator {
     this.counts.sent = this.sender.sent
     if (now - this.swept < SLICE_MS / 2) return
     this.swept = now
-    this.counts.lost += this.flights.expire(now - timeoutMs, (slot) => this.sender.loadAgain(slot))
+    this.counts.lost += this.flights.expire(now - timeoutMs, (slot) => this.sender.retryPreload(slot))
   }
 }
 

@@ -51,12 +51,12 @@ export class InFlight {
     this.sequence = sequence >>> 0
   }
 
-  get room(): number {
+  get freeSlots(): number {
     return this.freeCount
   }
 
   /** Allocates a slot with a fresh transaction ID. The caller must first check that `room` is positive. */
-  take(kind: number, socket: number, torrent: number, rank: number, now: number): number {
+  allocate(kind: number, socket: number, torrent: number, rank: number, now: number): number {
     const slot = this.free[--this.freeCount]!
     this.sequence = (this.sequence + 1) >>> 0
     this.kind[slot] = kind
@@ -81,7 +81,7 @@ export class InFlight {
    * Returns true if this transaction ID was issued recently, so its response is late or a duplicate. The most
    * recent three quarters of the sequence space count as recent.
    */
-  wasOurs(transaction: number): boolean {
+  wasIssued(transaction: number): boolean {
     const mask = 0xffffffff >>> this.shift
     return ((this.sequence - (transaction >>> this.shift)) & mask) < mask * 0.75
   }

@@ -3,7 +3,7 @@
 
 import { cpuByThread, cpuMicroseconds, joules, residentBytes } from '../stats/process-cost.ts'
 import type { Counts, Generator } from './generator.ts'
-import type { Work } from './sender.ts'
+import type { Workload } from './sender.ts'
 import { faultsOf, newTally, type Tally } from './verify.ts'
 
 export type Window = {
@@ -18,7 +18,7 @@ export type Window = {
 /** The values shown in a progress line. */
 export type Progress = {
   elapsedMs: number
-  answersPerSecond: number
+  responsesPerSecond: number
   lost: number
   faults: number
   p99Ms: number
@@ -26,8 +26,8 @@ export type Progress = {
 
 export type Measured = {
   readonly seconds: number
-  readonly answers: number
-  readonly answersPerSecond: number
+  readonly responses: number
+  readonly responsesPerSecond: number
   readonly joinsPerSecond: number
   readonly counts: Counts
   readonly tally: Tally
@@ -59,7 +59,7 @@ export type Measured = {
 export const responseCount = (counts: Counts): number =>
   counts.announces + counts.scrapes + counts.connects + counts.errors
 
-export async function measure(generator: Generator, work: Work, window: Window): Promise<Measured> {
+export async function measure(generator: Generator, work: Workload, window: Window): Promise<Measured> {
   const { pids } = window
   if (window.warmMs > 0) await generator.run(work, window.warmMs)
   generator.reset()
@@ -68,35 +68,35 @@ export async function measure(generator: Generator, work: Work, window: Window):
   const threads = cpuByThread(pids)
   const own = process.cpuUsage()
   const energy = joules()
-  let last = { at: 0, answers: 0 }
+  let last = { at: 0, responses: 0 }
   const elapsed = await generator.run(work, window.ms, (at) => {
     if (window.progress === undefined || at - last.at < 500) return
-    const answers = responseCount(generator.counts)
+    const responses = responseCount(generator.counts)
     window.progress({
       elapsedMs: at,
-      answersPerSecond: ((answers - last.answers) / (at - last.at)) * 1000,
+      responsesPerSecond: ((responses - last.responses) / (at - last.at)) * 1000,
       lost: generator.counts.lost,
       faults: faultsOf(generator.verifier.tally),
       p99Ms: generator.latency.quantile(0.99),
     })
-    last = { at, answers }
+    last = { at, responses }
   })
   const spent = cpuMicroseconds(pids) - cpu
   const ownSpent = process.cpuUsage(own)
   const { counts, latency } = generator
-  const answers = responseCount(counts)
+  const responses = responseCount(counts)
   const seconds = elapsed / 1000
   const per = (microseconds: number, over: number): number => (over > 0 ? microseconds / over : 0)
   const byThread: Record<string, number> = {}
   for (const [name, all] of cpuByThread(pids)) {
-    const us = per(all - (threads.get(name) ?? 0), answers)
+    const us = per(all - (threads.get(name) ?? 0), responses)
     if (us >= 0.01) byThread[name] = us
   }
   const tally = { ...generator.verifier.tally }
   return {
     seconds,
-    answers,
-    answersPerSecond: answers / seconds,
+    responses,
+    responsesPerSecond: responses / seconds,
     joinsPerSecond: counts.joins / seconds,
     counts: { ...counts },
     tally,
@@ -107,12 +107,12 @@ export async function measure(generator: Generator, work: Work, window: Window):
     p99Ms: latency.quantile(0.99),
     p999Ms: latency.quantile(0.999),
     longestMs: latency.longest,
-    cpuUs: per(spent, answers),
+    cpuUs: per(spent, responses),
     cpuUsPerJoin: per(spent, counts.joins),
     serverCores: spent / 1e6 / seconds,
     generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
     residentBytes: residentBytes(pids),
-    joulesPerMillion: per((joules() - energy) * 1e6, answers),
+    joulesPerMillion: per((joules() - energy) * 1e6, responses),
     threads: byThread,
   }
 }

@@ -129,7 +129,7 @@ function pollFunctions(
   libc: Libc,
   block: (size: number) => Block,
   fds: readonly number[],
-): Pick<LoadSockets, 'wait' | 'came' | 'ready'> {
+): Pick<LoadSockets, 'wait' | 'isReadable' | 'ready'> {
   const polled = block(fds.length * 8)
   for (const [i, fd] of fds.entries()) {
     polled.view.setInt32(i * 8, fd, true)
@@ -139,7 +139,7 @@ function pollFunctions(
   return {
     wait,
     // revents is the upper half of the second word of struct pollfd.
-    came: (k) => polled.words[2 * k + 1]! >>> 16 !== 0,
+    isReadable: (k) => polled.words[2 * k + 1]! >>> 16 !== 0,
     // Block this thread. A wake-up from another thread would cost more than all the rest of handling a
     // response.
     ready: (milliseconds, done) => {
@@ -182,11 +182,11 @@ function sockets(
   const fds = openSockets(options, libc, block, errno)
   const segments = block(MAX_SEGMENTS * SEGMENT_BYTES)
   const slots = block(MAX_SLOTS * SLOT_BYTES)
-  const incoming = block(MAX_RECEIVE_BATCH * options.answerBytes)
+  const incoming = block(MAX_RECEIVE_BATCH * options.maxResponseBytes)
   const one = headers(block, segments, 1, 0, 0)
   const each = headers(block, segments, MAX_SEGMENTS, SEGMENT_BYTES, SEGMENT_BYTES)
   const out = headers(block, slots, MAX_SLOTS, SLOT_BYTES, 0)
-  const into = headers(block, incoming, MAX_RECEIVE_BATCH, options.answerBytes, options.answerBytes)
+  const into = headers(block, incoming, MAX_RECEIVE_BATCH, options.maxResponseBytes, options.maxResponseBytes)
   const control = segmentControlMessage(block)
   one.messages.view.setBigUint64(32, control.address, true)
   const inLengths = new Int32Array(MAX_RECEIVE_BATCH)
@@ -201,7 +201,7 @@ function sockets(
     engine: 'mmsg',
     count: fds.length,
     segments: segments.bytes,
-    segmentsMost: MAX_SEGMENTS,
+    maxSegments: MAX_SEGMENTS,
     sendSegments(k, count, size) {
       if (segmentation && count > 1) {
         one.iovecs.words[2] = count * size
@@ -217,7 +217,7 @@ function sockets(
     },
     slots: slots.bytes,
     slotBytes: SLOT_BYTES,
-    slotsMost: MAX_SLOTS,
+    maxSlots: MAX_SLOTS,
     sendSlots(k, count, lengths) {
       for (let i = 0; i < count; i++) out.iovecs.words[i * 4 + 2] = lengths[i]!
       return took(libc.sendmmsg(fds[k], out.messages.pointer, count, MSG_DONTWAIT), count)
@@ -234,9 +234,9 @@ function sockets(
       return n
     },
     inBytes: incoming.bytes,
-    inStride: options.answerBytes,
+    inStride: options.maxResponseBytes,
     inLengths,
-    refused: () => refused,
+    sendFailures: () => refused,
     ...pollFunctions(libc, block, fds),
     close: () => {
       for (const fd of fds.splice(0)) libc.close(fd)

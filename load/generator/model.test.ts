@@ -15,13 +15,13 @@ import {
   swarmLimit,
 } from './model.ts'
 
-const homes = fc
+const sourceLayout = fc
   .record({ addresses: fc.integer({ min: 1, max: 40 }), perAddress: fc.integer({ min: 1, max: 8 }) })
   .map(({ addresses, perAddress }) => ({ addresses, sockets: addresses * perAddress }))
 
 test("a peer's rank can be recovered from its address and port, up to the swarm limit", () => {
   fc.assert(
-    fc.property(homes, fc.nat({ max: 1_000_000 }), fc.nat({ max: 2_000_000 }), (at, torrent, any) => {
+    fc.property(sourceLayout, fc.nat({ max: 1_000_000 }), fc.nat({ max: 2_000_000 }), (at, torrent, any) => {
       const rank = any % swarmLimit(at)
       assert.equal(rankOf(at, torrent, addressOf(at, torrent, rank), portOf(at, torrent, rank)), rank)
       assert.ok(portOf(at, torrent, rank) >= 1024 && portOf(at, torrent, rank) < 65536)

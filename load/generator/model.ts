@@ -79,41 +79,41 @@ export const sizeOf = (model: Model, torrent: number): number =>
  * The layout of the sources: the number of distinct addresses, and the number of sockets, which is a multiple
  * of it. Sockets that share an address (IPv6 loopback has only one) take its peers in turn.
  */
-export type Homes = { readonly addresses: number; readonly sockets: number }
+export type SourceLayout = { readonly addresses: number; readonly sockets: number }
 
 /** Returns the maximum swarm size before addresses and ports repeat. */
-export const swarmLimit = (homes: Homes): number => homes.addresses * PORTS
+export const swarmLimit = (sourceLayout: SourceLayout): number => sourceLayout.addresses * PORTS
 
-export const addressOf = (homes: Homes, torrent: number, rank: number): number =>
-  (rank + (torrent % homes.addresses)) % homes.addresses
+export const addressOf = (sourceLayout: SourceLayout, torrent: number, rank: number): number =>
+  (rank + (torrent % sourceLayout.addresses)) % sourceLayout.addresses
 
-export function socketOf(homes: Homes, torrent: number, rank: number): number {
-  const perAddress = homes.sockets / homes.addresses
-  const address = addressOf(homes, torrent, rank)
-  return address * perAddress + (Math.floor(rank / homes.addresses) % perAddress)
+export function socketOf(sourceLayout: SourceLayout, torrent: number, rank: number): number {
+  const perAddress = sourceLayout.sockets / sourceLayout.addresses
+  const address = addressOf(sourceLayout, torrent, rank)
+  return address * perAddress + (Math.floor(rank / sourceLayout.addresses) % perAddress)
 }
 
-export const portOf = (homes: Homes, torrent: number, rank: number): number =>
-  FIRST_PORT + (((mix(torrent, 77) >>> 8) + Math.floor(rank / homes.addresses)) % PORTS)
+export const portOf = (sourceLayout: SourceLayout, torrent: number, rank: number): number =>
+  FIRST_PORT + (((mix(torrent, 77) >>> 8) + Math.floor(rank / sourceLayout.addresses)) % PORTS)
 
 /**
  * Returns the rank of the peer at this address index and port. A rank beyond the swarm's size means that no
  * such peer was announced.
  */
-export function rankOf(homes: Homes, torrent: number, address: number, port: number): number {
+export function rankOf(sourceLayout: SourceLayout, torrent: number, address: number, port: number): number {
   const portOffset = (port - FIRST_PORT - ((mix(torrent, 77) >>> 8) % PORTS) + PORTS) % PORTS
-  const a = homes.addresses
+  const a = sourceLayout.addresses
   return portOffset * a + ((address - (torrent % a) + a) % a)
 }
 
 /** Groups the population by socket. Element k holds the indexes of the peers that socket k announces. */
-export function peersBySocket(model: Model, homes: Homes): Uint32Array[] {
+export function peersBySocket(model: Model, sourceLayout: SourceLayout): Uint32Array[] {
   const { start, torrentOf } = model
-  const counts = new Uint32Array(homes.sockets)
+  const counts = new Uint32Array(sourceLayout.sockets)
   const home = new Uint16Array(torrentOf.length)
   for (let p = 0; p < torrentOf.length; p++) {
     const t = torrentOf[p]!
-    home[p] = socketOf(homes, t, p - start[t]!)
+    home[p] = socketOf(sourceLayout, t, p - start[t]!)
     counts[home[p]!]!++
   }
   const lists = Array.from(counts, (n) => new Uint32Array(n))

@@ -17,9 +17,9 @@ test('the linear fit recovers the fixed and per-peer cost, and finds the outlier
   const sizes = [1e4, 1e5, 1e6, 1e7].map((peers) => ({ peers, bytes: 5e6 + 25 * peers }))
   const straight = fit(sizes)
   assert.deepEqual([straight.fixed, straight.each].map(Math.round), [5e6, 25])
-  assert.ok(Math.abs(straight.bend.share) < 1e-9)
+  assert.ok(Math.abs(straight.largestDeviation.share) < 1e-9)
   sizes[3]!.bytes *= 1.5
-  assert.equal(fit(sizes).bend.peers, 1e7)
+  assert.equal(fit(sizes).largestDeviation.peers, 1e7)
 })
 
 test('an in-flight request matches only its own transaction ID and socket, and only once', () => {
@@ -28,8 +28,8 @@ test('an in-flight request matches only its own transaction ID and socket, and o
       const flights = new InFlight(64, 2, seed)
       const waiting = new Map<number, number>()
       for (const take of turns)
-        if (take && flights.room > 0) {
-          const slot = flights.take(REFRESHING, waiting.size % 2, 1, 2, 0)
+        if (take && flights.freeSlots > 0) {
+          const slot = flights.allocate(REFRESHING, waiting.size % 2, 1, 2, 0)
           assert.ok(!waiting.has(flights.transaction[slot]!), 'transaction IDs differ')
           waiting.set(flights.transaction[slot]!, slot)
         } else if (waiting.size > 0) {
@@ -39,7 +39,7 @@ test('an in-flight request matches only its own transaction ID and socket, and o
           assert.equal(flights.find(transaction, socket), slot)
           flights.release(slot)
           assert.equal(flights.find(transaction, socket), -1)
-          assert.ok(flights.wasOurs(transaction))
+          assert.ok(flights.wasIssued(transaction))
           waiting.delete(transaction)
         }
       assert.equal(flights.bySocket[0]! + flights.bySocket[1]!, waiting.size)

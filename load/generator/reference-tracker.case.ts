@@ -9,7 +9,7 @@ export type Misbehavior =
   | 'none'
   | 'foreign peer'
   | 'duplicate peer'
-  | 'asker'
+  | 'self'
   | 'count'
   | 'scrape'
   | 'transaction'
@@ -21,10 +21,10 @@ export type Misbehavior =
 
 /** Starts the tracker on a free port of `host`. */
 export async function openTracker(
-  lie: Misbehavior,
+  misbehavior: Misbehavior,
   host: string,
 ): Promise<{ port: number; close(): Promise<void> }> {
-  const worker = new Worker(new URL(import.meta.url), { workerData: { lie, host } })
+  const worker = new Worker(new URL(import.meta.url), { workerData: { misbehavior, host } })
   const port = await new Promise<number>((done, fail) => {
     worker.once('message', done)
     worker.once('error', fail)
@@ -39,7 +39,7 @@ export async function openTracker(
 
 type Peer = { address: string; port: number; left: bigint }
 
-function serve({ lie, host }: { lie: Misbehavior; host: string }): void {
+function serve({ misbehavior, host }: { misbehavior: Misbehavior; host: string }): void {
   const family = host.includes(':') ? 6 : 4
   const swarms = new Map<string, Map<string, Peer>>()
   const socket = createSocket(family === 6 ? 'udp6' : 'udp4')
@@ -58,12 +58,12 @@ function serve({ lie, host }: { lie: Misbehavior; host: string }): void {
     const swarm = swarmOf(request.infoHash)
     const self = `${from.address} ${request.port}`
     swarm.set(self, { address: from.address, port: request.port, left: request.left })
-    const peers = [...swarm].filter(([key]) => key !== self || lie === 'asker').map(([, peer]) => peer)
+    const peers = [...swarm].filter(([key]) => key !== self || misbehavior === 'self').map(([, peer]) => peer)
     const first = (announces * 7) % Math.max(1, peers.length)
     const given = [...peers.slice(first), ...peers.slice(0, first)].slice(0, request.numWant)
-    if (lie === 'foreign peer') given[0] = { address: from.address, port: 1000, left: 0n }
-    if (lie === 'duplicate peer' && given.length > 1) given[1] = given[0]!
-    const { seeders, leechers } = counts(swarm, lie === 'count' ? 5 : 0)
+    if (misbehavior === 'foreign peer') given[0] = { address: from.address, port: 1000, left: 0n }
+    if (misbehavior === 'duplicate peer' && given.length > 1) given[1] = given[0]!
+    const { seeders, leechers } = counts(swarm, misbehavior === 'count' ? 5 : 0)
     const { transactionId } = request
     return encodeUdpResponse(
       { kind: 'announce', transactionId, intervalSeconds: 1800, leechers, seeders, peers: given },
@@ -77,22 +77,24 @@ function serve({ lie, host }: { lie: Misbehavior; host: string }): void {
     if (request.kind === 'connect')
       return encodeUdpResponse({ kind: 'connect', transactionId, connectionId: 77n }, family)
     announces++
-    if (lie === 'error')
+    if (misbehavior === 'error')
       return encodeUdpResponse({ kind: 'error', transactionId, message: 'go away' }, family)
-    if (lie === 'stale id' && announces % 50 === 0)
+    if (misbehavior === 'stale id' && announces % 50 === 0)
       return encodeUdpResponse({ kind: 'error', transactionId, message: 'bad connection id' }, family)
     if (request.kind === 'announce') return announce(request, from)
-    const found = request.infoHashes.map((infoHash) => counts(swarmOf(infoHash), lie === 'scrape' ? 3 : 0))
+    const found = request.infoHashes.map((infoHash) =>
+      counts(swarmOf(infoHash), misbehavior === 'scrape' ? 3 : 0),
+    )
     return encodeUdpResponse({ kind: 'scrape', transactionId, counts: found }, family)
   }
   socket.on('message', (bytes, from) => {
-    const response = lie === 'silence' ? undefined : respond(bytes, from)
+    const response = misbehavior === 'silence' ? undefined : respond(bytes, from)
     if (response === undefined) return
     // Change the transaction ID to a future one, so that it counts as unknown and not as late.
-    if (response[3] === 1 && lie === 'transaction') response[4] = (response[4]! + 0x20) & 0xff
-    if (response[3] === 1 && lie === 'action') response[3] = 2
+    if (response[3] === 1 && misbehavior === 'transaction') response[4] = (response[4]! + 0x20) & 0xff
+    if (response[3] === 1 && misbehavior === 'action') response[3] = 2
     socket.send(
-      lie === 'short' && response[3] === 1 ? response.subarray(0, response.length - 1) : response,
+      misbehavior === 'short' && response[3] === 1 ? response.subarray(0, response.length - 1) : response,
       from.port,
       from.address,
     )
@@ -100,4 +102,4 @@ function serve({ lie, host }: { lie: Misbehavior; host: string }): void {
   socket.bind(0, host, () => parentPort!.postMessage(socket.address().port))
 }
 
-if (!isMainThread && parentPort !== null) serve(workerData as { lie: Misbehavior; host: string })
+if (!isMainThread && parentPort !== null) serve(workerData as { misbehavior: Misbehavior; host: string })

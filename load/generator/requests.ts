@@ -1,7 +1,7 @@
 // Encodes the load generator's BEP 15 requests into existing buffers, without allocating.
 
 import { ANNOUNCE, CONNECT, MAGIC, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
-import { type Homes, isSeeder, type Model, peerWord, portOf } from './model.ts'
+import { isSeeder, type Model, peerWord, portOf, type SourceLayout } from './model.ts'
 
 const CLIENT = new TextEncoder().encode('-SK0100-')
 /** The `left` value of a leecher, in bytes. */
@@ -13,7 +13,7 @@ export type Announce = {
   torrent: number
   rank: number
   event: number
-  want: number
+  numWant: number
   /** High word of the connection ID, big-endian as in the packet. */
   idHigh: number
   idLow: number
@@ -31,7 +31,7 @@ export function writeAnnounce(
   out: Uint8Array,
   at: number,
   model: Model,
-  homes: Homes,
+  sourceLayout: SourceLayout,
   announce: Announce,
 ): void {
   const { torrent, rank } = announce
@@ -56,8 +56,8 @@ export function writeAnnounce(
   put32(out, at + 80, announce.event)
   put32(out, at + 84, 0)
   put32(out, at + 88, word ^ 0x2545f491)
-  put32(out, at + 92, announce.want)
-  const port = portOf(homes, torrent, rank)
+  put32(out, at + 92, announce.numWant)
+  const port = portOf(sourceLayout, torrent, rank)
   out[at + 96] = port >>> 8
   out[at + 97] = port
 }

@@ -16,13 +16,16 @@ test('a preload that lasts more than a minute sends exactly one new connect requ
   t.after(() => silent.close())
   await once(silent, 'listening')
   const discard = { ...silent.address(), family: 4 } as const
-  const { io, homes } = await openSources(discard, [discard.address], { engine: 'auto', answerBytes: 64 })
+  const { io, sourceLayout } = await openSources(discard, [discard.address], {
+    engine: 'auto',
+    maxResponseBytes: 64,
+  })
   t.after(() => io.close())
   const model = buildModel({ torrents: 1, peers: 10, skew: 1, seeders: 0, seed: 1 })
-  const sender = new RequestSender(io, new Swarms(model, false), homes, 1)
+  const sender = new RequestSender(io, new Swarms(model, false), sourceLayout, 1)
   sender.adopt(0, 1, 2, 0)
   const connects = [59_000, 61_000, 61_001].map((nowMs) => {
-    sender.sendLoading(0, 2, nowMs)
+    sender.sendPreload(0, 2, nowMs)
     return sender.flights.kind.filter((kind) => kind === CONNECTING).length
   })
   assert.deepEqual(connects, [0, 1, 1])

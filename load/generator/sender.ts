@@ -3,14 +3,14 @@
 // arguments.
 
 import { CONNECTING, InFlight, JOINING, LOADING, REFRESHING, SCRAPE_HASHES, SCRAPING } from './in-flight.ts'
-import { type Homes, isSeeder, type Model, peersBySocket, pickTorrent, socketOf } from './model.ts'
+import { isSeeder, type Model, peersBySocket, pickTorrent, type SourceLayout, socketOf } from './model.ts'
 import { type Random, seeded } from './random.ts'
 import { type Announce, writeAnnounce, writeConnect, writeScrape, writeScrapeHash } from './requests.ts'
 import type { LoadSockets } from './sockets.ts'
 import type { Swarms } from './verify.ts'
 
 /** The workload of a measurement. */
-export type Work = {
+export type Workload = {
   /** Relative weights of announces, scrapes and connects. */
   readonly mix: readonly [number, number, number]
   /** Joins of new peers per 1,000 announces. The rest refresh preloaded peers. */
@@ -39,11 +39,11 @@ const EVENT_STARTED = 2
 export class RequestSender {
   readonly flights: InFlight
   /** The `numwant` value of announces. */
-  want = 0
+  numWant = 0
   sent = 0
   private readonly io: LoadSockets
   private readonly model: Model
-  private readonly homes: Homes
+  private readonly sourceLayout: SourceLayout
   private readonly swarms: Swarms
   private readonly lists: Uint32Array[]
   private readonly random: Random
@@ -60,24 +60,30 @@ export class RequestSender {
   /** Joins that were drawn for another socket and wait for it, as alternating torrent and rank values. */
   private readonly waitingJoins: number[][]
 
-  constructor(io: LoadSockets, swarms: Swarms, homes: Homes, seed: number, lists?: Uint32Array[]) {
+  constructor(
+    io: LoadSockets,
+    swarms: Swarms,
+    sourceLayout: SourceLayout,
+    seed: number,
+    lists?: Uint32Array[],
+  ) {
     this.io = io
     this.model = swarms.model
-    this.homes = homes
+    this.sourceLayout = sourceLayout
     this.swarms = swarms
     this.random = seeded(seed ^ 0x6a09e667)
     this.flights = new InFlight(io.count * IN_FLIGHT_PER_SOURCE, io.count, this.random.next())
-    this.lists = lists ?? peersBySocket(swarms.model, homes)
+    this.lists = lists ?? peersBySocket(swarms.model, sourceLayout)
     this.idHigh = new Int32Array(io.count)
     this.idLow = new Int32Array(io.count)
     this.idAt = new Float64Array(io.count).fill(-ID_LIFE_MS)
-    this.lengths = new Int32Array(io.slotsMost)
-    this.slotOf = new Int32Array(io.slotsMost)
-    this.segmentSlot = new Int32Array(io.segmentsMost)
+    this.lengths = new Int32Array(io.maxSlots)
+    this.slotOf = new Int32Array(io.maxSlots)
+    this.segmentSlot = new Int32Array(io.maxSegments)
     this.cursor = new Uint32Array(io.count)
     this.retries = Array.from({ length: io.count }, () => [])
     this.waitingJoins = Array.from({ length: io.count }, () => [])
-    this.announce = { transaction: 0, torrent: 0, rank: 0, event: 0, want: 0, idHigh: 0, idLow: 0 }
+    this.announce = { transaction: 0, torrent: 0, rank: 0, event: 0, numWant: 0, idHigh: 0, idLow: 0 }
   }
 
   /** Returns the number of sources without a valid connection ID. */
@@ -102,7 +108,7 @@ export class RequestSender {
   }
 
   /** Queues a retry if the request in `slot` was a preload announce. */
-  loadAgain(slot: number): void {
+  retryPreload(slot: number): void {
     const { flights } = this
     if (flights.kind[slot] === LOADING)
       this.retries[flights.socket[slot]!]!.push(
@@ -110,7 +116,7 @@ export class RequestSender {
       )
   }
 
-  forgetLoading(): void {
+  clearPreloadRetries(): void {
     this.cursor.fill(0)
     for (const list of this.retries) list.length = 0
   }
@@ -119,12 +125,12 @@ export class RequestSender {
    * Announces a leecher of the largest swarm and returns the request's slot. A seeder would bias the sample,
    * because trackers give seeders leechers first.
    */
-  askLargest(now: number): number {
+  announceToLargestSwarm(now: number): number {
     const { shape, largest, start } = this.model
     const size = start[largest + 1]! - start[largest]!
     let rank = 0
     while (rank < size - 1 && isSeeder(shape, largest, rank)) rank++
-    const k = socketOf(this.homes, largest, rank)
+    const k = socketOf(this.sourceLayout, largest, rank)
     const slot = this.takeAnnounce(REFRESHING, k, largest, rank, now)
     this.writeAnnounceAt(this.io.slots, 0, slot, EVENT_NONE)
     this.lengths[0] = 98
@@ -133,14 +139,14 @@ export class RequestSender {
   }
 
   /** Sends `count` requests from the mix on socket `k`. */
-  sendMix(k: number, work: Work, count: number, now: number): void {
+  sendMix(k: number, work: Workload, count: number, now: number): void {
     this.renewId(k, now)
     const [announces, scrapes, connects] = work.mix
     const total = announces + scrapes + connects
     const { flights, io, random } = this
     let segments = 0
     let others = 0
-    for (let i = 0; i < count && flights.room > 0; i++) {
+    for (let i = 0; i < count && flights.freeSlots > 0; i++) {
       const drawn = random.below(total)
       if (drawn < announces) {
         const join = work.joinsPermille > 0 && random.below(1000) < work.joinsPermille
@@ -148,8 +154,8 @@ export class RequestSender {
         if (slot < 0) continue
         this.writeAnnounceAt(io.segments, segments * 98, slot, join ? EVENT_STARTED : EVENT_NONE)
         this.segmentSlot[segments++] = slot
-        if (segments === io.segmentsMost) segments = this.flushSegments(k, segments)
-      } else if (others < io.slotsMost) {
+        if (segments === io.maxSegments) segments = this.flushSegments(k, segments)
+      } else if (others < io.maxSlots) {
         this.slotOf[others] =
           drawn < announces + scrapes
             ? this.writeScrapeAt(k, others, now)
@@ -171,7 +177,7 @@ export class RequestSender {
     while (queued.length === 0) {
       const torrent = pickTorrent(this.random.unit(), shape.torrents, shape.skew)
       const rank = this.swarms.join(torrent)
-      this.waitingJoins[socketOf(this.homes, torrent, rank)]!.push(torrent, rank)
+      this.waitingJoins[socketOf(this.sourceLayout, torrent, rank)]!.push(torrent, rank)
     }
     const rank = queued.pop()!
     const torrent = queued.pop()!
@@ -187,26 +193,26 @@ export class RequestSender {
   }
 
   private takeAnnounce(kind: number, k: number, torrent: number, rank: number, now: number): number {
-    const slot = this.flights.take(kind, k, torrent, rank, now)
+    const slot = this.flights.allocate(kind, k, torrent, rank, now)
     this.flights.low[slot] = this.swarms.known[torrent]!
     this.flights.lowSeeders[slot] = this.swarms.knownSeeders[torrent]!
     return slot
   }
 
   /** Sends the next preload announces on socket `k`. Retries come last. */
-  sendLoading(k: number, window: number, now: number): void {
+  sendPreload(k: number, window: number, now: number): void {
     this.renewId(k, now)
     const { flights, io, model, cursor } = this
     const list = this.lists[k]!
     const retries = this.retries[k]!
-    const room = Math.min(io.segmentsMost, window - flights.bySocket[k]!)
+    const room = Math.min(io.maxSegments, window - flights.bySocket[k]!)
     if (room < Math.min(window >> 1, 16) && flights.bySocket[k]! > 0) return
     let segments = 0
     while (segments < room) {
       const p = cursor[k]! < list.length ? list[cursor[k]!++] : retries.pop()
       if (p === undefined) break
       const torrent = model.torrentOf[p]!
-      const slot = flights.take(LOADING, k, torrent, p - model.start[torrent]!, now)
+      const slot = flights.allocate(LOADING, k, torrent, p - model.start[torrent]!, now)
       this.writeAnnounceAt(io.segments, segments * 98, slot, EVENT_STARTED)
       this.segmentSlot[segments++] = slot
     }
@@ -231,16 +237,16 @@ export class RequestSender {
     ask.torrent = flights.torrent[slot]!
     ask.rank = flights.rank[slot]!
     ask.event = event
-    ask.want = this.want
+    ask.numWant = this.numWant
     ask.idHigh = this.idHigh[k]!
     ask.idLow = this.idLow[k]!
-    writeAnnounce(out, at, this.model, this.homes, ask)
+    writeAnnounce(out, at, this.model, this.sourceLayout, ask)
   }
 
   private writeScrapeAt(k: number, index: number, now: number): number {
     const { flights, io, random, model } = this
     const hashes = 1 + random.below(SCRAPE_HASHES)
-    const slot = flights.take(SCRAPING, k, -1, hashes, now)
+    const slot = flights.allocate(SCRAPING, k, -1, hashes, now)
     const at = index * io.slotBytes
     writeScrape(io.slots, at, flights.transaction[slot]!, this.idHigh[k]!, this.idLow[k]!)
     for (let i = 0; i < hashes; i++) {
@@ -253,7 +259,7 @@ export class RequestSender {
   }
 
   private writeConnectAt(k: number, index: number, now: number): number {
-    const slot = this.flights.take(CONNECTING, k, -1, 0, now)
+    const slot = this.flights.allocate(CONNECTING, k, -1, 0, now)
     writeConnect(this.io.slots, index * this.io.slotBytes, this.flights.transaction[slot]!)
     this.lengths[index] = 16
     return slot
@@ -280,7 +286,7 @@ export class RequestSender {
   private unsent(slot: number): void {
     const { flights } = this
     const k = flights.socket[slot]!
-    this.loadAgain(slot)
+    this.retryPreload(slot)
     if (flights.kind[slot] === JOINING)
       this.waitingJoins[k]!.push(flights.torrent[slot]!, flights.rank[slot]!)
     flights.release(slot)

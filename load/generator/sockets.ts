@@ -7,21 +7,21 @@ export type SocketOptions = {
   /** Bind addresses, with one socket per entry. */
   readonly sources: readonly string[]
   /** Maximum response size. Longer responses are truncated. */
-  readonly answerBytes: number
+  readonly maxResponseBytes: number
 }
 
 export type LoadSockets = {
   readonly engine: 'mmsg' | 'dgram'
   readonly count: number
-  /** Send buffer for up to `segmentsMost` requests of equal size, stored back to back. */
+  /** Send buffer for up to `maxSegments` requests of equal size, stored back to back. */
   readonly segments: Uint8Array
-  readonly segmentsMost: number
+  readonly maxSegments: number
   /** Sends the first `count` segments of `size` bytes from socket `k`. Returns the number sent. */
   sendSegments(k: number, count: number, size: number): number
-  /** Send buffer for up to `slotsMost` requests of any size, stored `slotBytes` apart. */
+  /** Send buffer for up to `maxSlots` requests of any size, stored `slotBytes` apart. */
   readonly slots: Uint8Array
   readonly slotBytes: number
-  readonly slotsMost: number
+  readonly maxSlots: number
   sendSlots(k: number, count: number, lengths: Int32Array): number
   /**
    * Receives the datagrams available on socket `k` and returns their number, which is 0 or less if there are
@@ -33,11 +33,11 @@ export type LoadSockets = {
   readonly inStride: number
   readonly inLengths: Int32Array
   /** Returns the number of sends that the kernel rejected. */
-  refused(): number
+  sendFailures(): number
   /** Blocks for up to `milliseconds` until a socket is readable. A busy-polling caller does not need it. */
   wait(milliseconds: number): void
   /** Returns true if the last wait found socket `k` readable. */
-  came(k: number): boolean
+  isReadable(k: number): boolean
   /** Calls `done` in a later event loop iteration, once a socket is readable or after `milliseconds`. */
   ready(milliseconds: number, done: () => void): void
   close(): void

@@ -8,7 +8,7 @@ import { networkInterfaces } from 'node:os'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { openDgram } from './dgram.ts'
 import { openMmsg } from './mmsg.ts'
-import type { Homes } from './model.ts'
+import type { SourceLayout } from './model.ts'
 import type { LoadSockets } from './sockets.ts'
 
 export type Target = { readonly address: string; readonly port: number; readonly family: 4 | 6 }
@@ -28,7 +28,8 @@ export async function readTarget(text: string): Promise<Target> {
     throw new TargetError(`invalid target ${text}; use udp://host:port, host:port or a port`)
   }
   const port = Number(url.port)
-  if (port === 0) throw new TargetError(`the target ${text} has no port; use udp://host:port, host:port or a port`)
+  if (port === 0)
+    throw new TargetError(`the target ${text} has no port; use udp://host:port, host:port or a port`)
   const host = url.hostname.replace(/^\[|\]$/g, '')
   if (isIP(host) !== 0) return { address: host, port, family: isIP(host) as 4 | 6 }
   const found = await lookup(host).catch(() => undefined)
@@ -75,16 +76,16 @@ export async function defaultSources(target: Target, count: number): Promise<str
 export async function openSources(
   target: Target,
   sources: readonly string[],
-  options: { engine: 'auto' | 'mmsg' | 'dgram'; answerBytes: number },
-): Promise<{ io: LoadSockets; homes: Homes; raw: Uint8Array[] }> {
+  options: { engine: 'auto' | 'mmsg' | 'dgram'; maxResponseBytes: number },
+): Promise<{ io: LoadSockets; sourceLayout: SourceLayout; raw: Uint8Array[] }> {
   const distinct = [...new Set(sources)]
   const perAddress = Math.floor(sources.length / distinct.length)
   const all = distinct.flatMap((source) => Array.from({ length: perAddress }, () => source))
-  const settings = { target, sources: all, answerBytes: options.answerBytes }
+  const settings = { target, sources: all, maxResponseBytes: options.maxResponseBytes }
   const fast = options.engine === 'dgram' ? undefined : openMmsg(settings)
   if (fast === undefined && options.engine === 'mmsg')
     throw new TargetError('batched system calls need Linux and the koffi package; omit --engine')
   const io = fast ?? (await openDgram(settings))
   const raw = distinct.map((source) => parseIPv4(source) ?? parseIPv6(source) ?? new Uint8Array(4))
-  return { io, homes: { addresses: distinct.length, sockets: all.length }, raw }
+  return { io, sourceLayout: { addresses: distinct.length, sockets: all.length }, raw }
 }

@@ -1,7 +1,7 @@
 // Verifies tracker responses against the model: their length, their swarm counts and each returned peer.
 // Violations are counted by kind instead of thrown.
 
-import { type Homes, isSeeder, type Model, rankOf, sizeOf } from './model.ts'
+import { isSeeder, type Model, rankOf, type SourceLayout, sizeOf } from './model.ts'
 
 /** The kinds of violation that fail a tracker. The kinds in `REMARKS` are only reported. */
 export const FAULTS = [
@@ -12,20 +12,20 @@ export const FAULTS = [
   'foreignPeer',
   'duplicatePeer',
   'wrongScrape',
-  'errorAnswer',
+  'errorResponse',
 ] as const
-export const REMARKS = [
-  'askerReturned',
-  'moreThanAsked',
-  'fewerThanThere',
-  'lateAnswer',
+export const WARNINGS = [
+  'selfReturned',
+  'moreThanRequested',
+  'fewerThanAvailable',
+  'lateResponse',
   'staleConnectionId',
 ] as const
-export type Kind = (typeof FAULTS)[number] | (typeof REMARKS)[number]
+export type Kind = (typeof FAULTS)[number] | (typeof WARNINGS)[number]
 export type Tally = Record<Kind, number>
 
 export const newTally = (): Tally =>
-  Object.fromEntries([...FAULTS, ...REMARKS].map((kind) => [kind, 0])) as Tally
+  Object.fromEntries([...FAULTS, ...WARNINGS].map((kind) => [kind, 0])) as Tally
 export const faultsOf = (tally: Tally): number => FAULTS.reduce((sum, kind) => sum + tally[kind], 0)
 
 /**
@@ -83,7 +83,7 @@ export class Verifier {
   loading = false
   /** Size of one peer in a response, in bytes. */
   readonly peerBytes: number
-  private readonly homes: Homes
+  private readonly sourceLayout: SourceLayout
   private readonly addresses: Map<number, number>
   private readonly first: number
   private readonly consecutive: boolean
@@ -91,9 +91,9 @@ export class Verifier {
   private stamp = 0
 
   /** `raw` holds the source addresses, 4 or 16 bytes each, by address index. */
-  constructor(swarms: Swarms, homes: Homes, family: 4 | 6, raw: readonly Uint8Array[]) {
+  constructor(swarms: Swarms, sourceLayout: SourceLayout, family: 4 | 6, raw: readonly Uint8Array[]) {
     this.swarms = swarms
-    this.homes = homes
+    this.sourceLayout = sourceLayout
     this.peerBytes = family === 4 ? 6 : 18
     const words = raw.map((bytes) => new DataView(bytes.buffer, bytes.byteOffset).getInt32(bytes.length - 4))
     this.addresses = new Map(words.map((word, i) => [word, i]))
@@ -115,7 +115,7 @@ export class Verifier {
     low: number,
     lowSeeders: number,
   ): number {
-    const { tally, swarms, homes } = this
+    const { tally, swarms, sourceLayout } = this
     const step = this.peerBytes
     const peers = Math.floor((length - 20) / step)
     if (length < 20 || 20 + peers * step !== length) {
@@ -124,17 +124,18 @@ export class Verifier {
     }
     // A tracker may or may not count the requester, so lower the bounds by one.
     this.counts(read32(bytes, at + 16), read32(bytes, at + 12), torrent, low - 1, lowSeeders - 1)
-    if (want > 0 && peers > want) tally.moreThanAsked++
-    if (!this.loading && want > 0 && peers < Math.min(want, low - 1)) tally.fewerThanThere++
+    if (want > 0 && peers > want) tally.moreThanRequested++
+    if (!this.loading && want > 0 && peers < Math.min(want, low - 1)) tally.fewerThanAvailable++
     if (this.stamps.length < swarms.largest) this.stamps = new Uint32Array(swarms.largest * 2)
     const stamp = (this.stamp = (this.stamp + 1) >>> 0)
     const size = this.loading ? sizeOf(swarms.model, torrent) : swarms.sent[torrent]!
     for (let i = 0, p = at + 20; i < peers; i++, p += step) {
       const q = p + step - 6
       const address = this.addressIndex(read32(bytes, q))
-      const found = address < 0 ? -1 : rankOf(homes, torrent, address, (bytes[q + 4]! << 8) | bytes[q + 5]!)
+      const found =
+        address < 0 ? -1 : rankOf(sourceLayout, torrent, address, (bytes[q + 4]! << 8) | bytes[q + 5]!)
       if (found < 0 || found >= size) tally.foreignPeer++
-      else if (found === rank) tally.askerReturned++
+      else if (found === rank) tally.selfReturned++
       else if (this.stamps[found] === stamp) tally.duplicatePeer++
       else this.stamps[found] = stamp
     }
@@ -162,7 +163,8 @@ export class Verifier {
     const step = this.peerBytes
     for (let i = 0, q = at + 20 + step - 6; i < peers; i++, q += step) {
       const address = this.addressIndex(read32(bytes, q))
-      if (address >= 0) into.add(rankOf(this.homes, torrent, address, (bytes[q + 4]! << 8) | bytes[q + 5]!))
+      if (address >= 0)
+        into.add(rankOf(this.sourceLayout, torrent, address, (bytes[q + 4]! << 8) | bytes[q + 5]!))
     }
   }
 
@@ -182,7 +184,7 @@ export class Verifier {
   private addressIndex(word: number): number {
     if (this.consecutive) {
       const index = word - this.first
-      return index >= 0 && index < this.homes.addresses ? index : -1
+      return index >= 0 && index < this.sourceLayout.addresses ? index : -1
     }
     return this.addresses.get(word) ?? -1
   }

@@ -21,7 +21,7 @@ export type Announce = {
   numwant?: number
 }
 
-export type Answer = {
+export type TrackerResponse = {
   /**
    * `held` means that the bridge was overloaded and never sent the request. `failed` means that the bridge
    * did not respond.
@@ -79,7 +79,7 @@ const held = new Counter('tracker_held')
 const retransmitted = new Counter('tracker_retransmitted')
 const violations = new Counter('tracker_violations')
 export const bridgeErrors = new Counter('tracker_bridge_errors')
-type Settle = (answer: Answer | Batch) => void
+type Settle = (response: TrackerResponse | Batch) => void
 /** Local copies, because k6's JavaScript engine reads imported bindings several times more slowly. */
 const { RECORD_WORDS, CONNECT, ANNOUNCE, SCRAPE, MANY_ANNOUNCES, MANY_SCRAPES, STATUSES } = record
 
@@ -96,15 +96,15 @@ export abstract class RequestBatcher {
   private readonly waiting = new Map<number, Settle>()
 
   /** Sends a connect request to the tracker. */
-  connect(): Promise<Answer> {
+  connect(): Promise<TrackerResponse> {
     return this.one(CONNECT, {})
   }
 
-  announce(announce: Announce = {}): Promise<Answer> {
+  announce(announce: Announce = {}): Promise<TrackerResponse> {
     return this.one(ANNOUNCE, announce)
   }
 
-  scrape(torrent = 0): Promise<Answer> {
+  scrape(torrent = 0): Promise<TrackerResponse> {
     return this.one(SCRAPE, { torrent })
   }
 
@@ -122,10 +122,10 @@ export abstract class RequestBatcher {
     out[at + 5] = n
     out[at + 6] = mix.spreadMilliseconds ?? 0
     out[at + 7] = Math.round(seeders * 255) | (want << 8) | (scrape << 16)
-    return new Promise((fulfil) => this.waiting.set(out[at + 1]!, fulfil as Settle))
+    return new Promise((fulfill) => this.waiting.set(out[at + 1]!, fulfill as Settle))
   }
 
-  private one(action: number, request: Announce): Promise<Answer> {
+  private one(action: number, request: Announce): Promise<TrackerResponse> {
     const at = this.record()
     const out = this.out!
     const { event, numwant = 0xffff } = request
@@ -134,7 +134,7 @@ export abstract class RequestBatcher {
     out[at + 3] = request.peer ?? 0
     out[at + 4] = request.left ?? 1
     const id = this.last
-    return new Promise((fulfil) => this.waiting.set(id, fulfil as Settle))
+    return new Promise((fulfill) => this.waiting.set(id, fulfill as Settle))
   }
 
   /** Appends a record to the current message and returns its word offset. */
@@ -243,7 +243,7 @@ export abstract class RequestBatcher {
 const MAX_RECORDS_PER_MESSAGE = 256
 const INITIAL_RECORDS = 4
 /** The result of a request that the bridge did not respond to. */
-const FAILED_RESULT: Answer & Batch = {
+const FAILED_RESULT: TrackerResponse & Batch = {
   status: 'failed',
   milliseconds: 0,
   peers: 0,
@@ -268,7 +268,7 @@ function countAnomalies(retransmissions: number, violationCount: number): void {
 /** Counts a request that did not succeed. Returns 1 if it was sent, and 0 if it was held back. */
 function countFailed(status: number): number {
   if (status === record.LOST) lost.add(1)
-  else if (status === record.ERRED) errors.add(1)
+  else if (status === record.ERROR_RESPONSE) errors.add(1)
   else held.add(1)
   return status === record.HELD ? 0 : 1
 }

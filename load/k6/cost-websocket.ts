@@ -2,7 +2,7 @@
 // own promise.
 
 import { Tracker } from './tracker.ts'
-import { converse } from './websocket-client.ts'
+import { openWebSocketClient } from './websocket-client.ts'
 
 const PEERS = 10_000
 const together = Number(__ENV.TOGETHER)
@@ -22,7 +22,7 @@ export const options = {
 const tracker = new Tracker(__ENV.TARGET!)
 
 export const run = (): Promise<void> =>
-  converse(tracker, async (session) => {
+  openWebSocketClient(tracker, async (session) => {
     let counter = 0
     const one = async (): Promise<void> => {
       for (let i = 0; i < 1000; i++)

@@ -1,5 +1,5 @@
-// The k6 script of `npm run bench -- k6`. It announces as fast as it can, in the style that `WAY` selects,
-// and has no thresholds.
+// The k6 script of `npm run bench -- k6`. It announces as fast as it can, in the style that `VARIANT`
+// selects, and has no thresholds.
 
 import { Tracker } from './tracker.ts'
 
@@ -31,4 +31,4 @@ export const options = {
   },
 }
 
-export const run = (): Promise<unknown> => variants[__ENV.WAY!]!()
+export const run = (): Promise<unknown> => variants[__ENV.VARIANT!]!()

@@ -38,7 +38,7 @@ export const STATUSES = ['answered', 'lost', 'error', 'held'] as const
 export type Status = (typeof STATUSES)[number]
 export const ANSWERED = 0
 export const LOST = 1
-export const ERRED = 2
+export const ERROR_RESPONSE = 2
 export const HELD = 3
 
 /** Which latencies a batch returns: none, 32 quantiles of equal weight, or all. */

@@ -7,19 +7,19 @@ import type { Tracker } from './tracker.ts'
 import { WebSocket } from './websockets.ts'
 
 /** Opens a WebSocket, runs `body` with it, and closes it. */
-export async function converse(
+export async function openWebSocketClient(
   tracker: Tracker,
-  body: (tracker: Conversation) => Promise<void>,
+  body: (tracker: WebSocketClient) => Promise<void>,
 ): Promise<void> {
-  const conversation = new Conversation(tracker)
+  const webSocketClient = new WebSocketClient(tracker)
   try {
-    await body(conversation)
+    await body(webSocketClient)
   } finally {
-    conversation.close()
+    webSocketClient.close()
   }
 }
 
-class Conversation extends RequestBatcher {
+class WebSocketClient extends RequestBatcher {
   private readonly socket: InstanceType<typeof WebSocket>
   private queued: ArrayBuffer[] | undefined = []
   private closeReason = ''

@@ -25,17 +25,17 @@ export function Play({ infoHash, file, path }: Props) {
   const dialog = useRef<HTMLDialogElement>(null)
   const abortRef = useRef<AbortController>(null)
   const [address, setAddress] = useState('')
-  const [share, setShare] = useState(0)
+  const [progress, setProgress] = useState(0)
   const isRelayed = paired.value?.key !== undefined
   // Navigating back unmounts the screen without closing the dialog, so abort here.
   useEffect(() => () => abortRef.current?.abort(), [])
   const fetchAll = async (): Promise<void> => {
     const end = new AbortController()
     abortRef.current = end
-    setShare(0)
+    setProgress(0)
     dialog.current?.showModal()
     const { downloadFile: fetched } = await import('../state/download.ts')
-    const all = await fetched({ torrent: infoHash, file, onProgress: setShare, signal: end.signal })
+    const all = await fetched({ torrent: infoHash, file, onProgress: setProgress, signal: end.signal })
     if (all === null) return
     const url = URL.createObjectURL(all)
     end.signal.addEventListener('abort', () => URL.revokeObjectURL(url))
@@ -71,7 +71,7 @@ export function Play({ infoHash, file, path }: Props) {
           setAddress('')
         }}
       >
-        <PlayerContent path={path} address={address} progress={share} />
+        <PlayerContent path={path} address={address} progress={progress} />
         <form method="dialog" class="actions">
           {address === '' ? null : (
             <a class="button-like" href={address} download={nameOf(path)}>

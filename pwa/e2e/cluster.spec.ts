@@ -87,7 +87,7 @@ test('a tracker without an agent shows its cluster only with a valid token, and 
     udpPort: udp!,
     httpPort: http!,
     hosts: ['127.0.0.1'],
-    more: ['--control-port', String(control), '--health-port=0', '--memory=16MiB'],
+    extraFlags: ['--control-port', String(control), '--health-port=0', '--memory=16MiB'],
   })
   testbed.defer(() => tracker.program.stop())
   await trackerReady(tracker)

@@ -3,15 +3,15 @@
 import { batch, computed, type Signal, signal } from '@preact/signals'
 import type { AgentRow, Details, FromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
-import { handleReply, openOutbox, progress, resend } from './outbox.ts'
-import { viewState } from '../storage/view-state.ts'
-import { connectToOwnAgent, AgentLink, type LinkState, type Socket } from './connection.ts'
 import { pairingCodeIn, type Route, routeOf } from '../model/route.ts'
-import { counts, labelsOf, affectsOrder, type Selection, select } from '../model/selection.ts'
+import { affectsOrder, counts, labelsOf, type Selection, select } from '../model/selection.ts'
 import { type TransferChanges, Transfers } from '../model/transfers.ts'
+import { all, type PairedAgent, read, remove, write } from '../storage/indexed-db.ts'
+import { viewState } from '../storage/view-state.ts'
+import { AgentLink, connectToOwnAgent, type LinkState, type Socket } from './connection.ts'
+import { handleReply, openOutbox, progress, resend } from './outbox.ts'
 import type { PairingResult } from './pairing.ts'
 import { dataSaverEnabled } from './preferences.ts'
-import { all, remove, type PairedAgent, read, write } from '../storage/indexed-db.ts'
 
 /** Minimum interval between writes of the cached state, in milliseconds. */
 const CACHE_INTERVAL_MS = 5000
@@ -165,7 +165,7 @@ async function connect(pairedAgent: PairedAgent): Promise<void> {
   await openOutbox(pairedAgent.id, (command) => link?.send(command) ?? false)
   // Screens may send commands from here on.
   paired.value = pairedAgent
-  link = new AgentLink(await dialer(pairedAgent), { onMessage, onStateChange: changed })
+  link = new AgentLink(await dialer(pairedAgent), { onMessage, onStateChange })
 }
 
 /** Returns a function that opens a socket to the agent. */
@@ -176,7 +176,7 @@ export async function dialer({ key, token }: PairedAgent): Promise<() => Socket>
   return () => dial(key, token, ownToken)
 }
 
-function changed(state: LinkState): void {
+function onStateChange(state: LinkState): void {
   linkState.value = state
   if (state !== 'refused') return
   // Delete the cached state, so that a lost phone shows nothing after it is revoked.
@@ -232,12 +232,12 @@ function filesOf(before: Details | null, { files }: Details): Pick<Details, 'fil
   return { files: merged }
 }
 
-function applyChanges({ changed, removed }: TransferChanges): void {
+function applyChanges({ changed: onStateChange, removed }: TransferChanges): void {
   agent.value = transfers.agent
   const { order } = selection.peek()
   let moved = removed.length > 0
   for (const infoHash of removed) rows.delete(infoHash)
-  for (const infoHash of changed) {
+  for (const infoHash of onStateChange) {
     const row = transfers.torrents.get(infoHash)!
     const known = rows.get(infoHash)
     moved ||= known === undefined || affectsOrder(known.peek(), row, order)

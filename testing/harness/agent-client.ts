@@ -14,7 +14,7 @@ type Unnumbered<C> = C extends { id: number } ? Omit<C, 'id'> : never
 type CommandWithoutId = Unnumbered<CommandInput>
 type Result<C extends CommandWithoutId> = C['command'] extends keyof Results ? Results[C['command']] : null
 
-export class Remote {
+export class AgentClient {
   readonly #socket: WebSocket
   readonly #waiting = new Map<number, { done(result: unknown): void; fail(error: Error): void }>()
   #last = 0
@@ -37,24 +37,24 @@ export class Remote {
   }
 
   /** Connects to an agent, retrying while it starts up. */
-  static open(host: string, port: number, dataDir: string): Promise<Remote> {
-    const connect = () => Remote.connect(host, port, dataDir).catch(() => undefined)
+  static open(host: string, port: number, dataDir: string): Promise<AgentClient> {
+    const connect = () => AgentClient.connect(host, port, dataDir).catch(() => undefined)
     return until(`connecting to the agent at ${host}:${port}`, OPEN_MS, connect, RETRY_MS)
   }
 
   /** Connects to an agent. Rejects if it does not accept the connection. */
-  static async connect(host: string, port: number, dataDir: string): Promise<Remote> {
+  static async connect(host: string, port: number, dataDir: string): Promise<AgentClient> {
     const token = readFileSync(join(dataDir, 'control-token'), 'utf8').trim()
     const socket = new WebSocket(`ws://${host}:${port}${CONTROL_PATH}`, [PROTOCOL, tokenProtocol(token)])
     await new Promise<void>((done, fail) => {
       socket.addEventListener('open', () => done())
       socket.addEventListener('error', () => fail(new Error('no connection')))
     })
-    return new Remote(socket)
+    return new AgentClient(socket)
   }
 
   /** Sends a command and returns its result. Rejects with the agent's error, or if the connection closes. */
-  async ask<C extends CommandWithoutId>(command: C): Promise<Result<C>> {
+  async request<C extends CommandWithoutId>(command: C): Promise<Result<C>> {
     if (this.#socket.readyState !== WebSocket.OPEN) throw new Error('the agent has closed the connection')
     const id = ++this.#last
     this.#socket.send(JSON.stringify({ ...command, id }))
@@ -69,17 +69,17 @@ export class Remote {
    */
   async add(torrent: string, folder?: string): Promise<string> {
     const source = { kind: 'torrent', torrent: readFileSync(torrent, 'base64') } as const
-    return (await this.ask({ command: 'add', source, ...(folder !== undefined && { folder }) })).infoHash
+    return (await this.request({ command: 'add', source, ...(folder !== undefined && { folder }) })).infoHash
   }
 
   /** Adds a .torrent file or a magnet link and returns its info hash. */
   async addSource(source: string): Promise<string> {
     if (!source.startsWith('magnet:')) return this.add(source)
-    return (await this.ask({ command: 'add', source: { kind: 'magnet', magnet: source } })).infoHash
+    return (await this.request({ command: 'add', source: { kind: 'magnet', magnet: source } })).infoHash
   }
 
   list(): Promise<Listed> {
-    return this.ask({ command: 'list' })
+    return this.request({ command: 'list' })
   }
 
   close(): void {

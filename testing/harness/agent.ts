@@ -2,7 +2,7 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { Remote } from './agent-client.ts'
+import { AgentClient } from './agent-client.ts'
 import { freePort } from './ports.ts'
 import { type Flags, type Program, startProgram, toFlags } from './processes.ts'
 import { type SkepOptions, skepCommand } from './skep.ts'
@@ -14,20 +14,20 @@ export type AgentOptions = SkepOptions & {
   readonly home: string
   /** They override the defaults: free loopback ports, and no DHT or local service discovery. */
   readonly flags?: Flags
-  readonly more?: readonly string[]
+  readonly extraFlags?: readonly string[]
   readonly env?: NodeJS.ProcessEnv
 }
 
 export type RunningAgent = {
   readonly program: Program
-  readonly remote: Remote
+  readonly client: AgentClient
   readonly dataDir: string
   readonly downloads: string
   readonly controlPort: number
 }
 
 export async function startAgent(options: AgentOptions): Promise<RunningAgent> {
-  const { home, more = [], env } = options
+  const { home, extraFlags = [], env } = options
   const flags = {
     'data-dir': join(home, 'data'),
     'download-dir': join(home, 'downloads'),
@@ -42,10 +42,10 @@ export async function startAgent(options: AgentOptions): Promise<RunningAgent> {
   }
   const { 'data-dir': dataDir, 'download-dir': downloads, 'control-port': controlPort } = flags
   for (const path of [home, downloads]) mkdirSync(path, { recursive: true })
-  const command = skepCommand(['agent', ...toFlags(flags), ...more], options)
+  const command = skepCommand(['agent', ...toFlags(flags), ...extraFlags], options)
   const program = startProgram(command, { log: join(home, 'log'), env })
-  const remote = await program.until('the agent accepts a connection', START_MS, () =>
-    Remote.connect(flags['control-host'], controlPort, dataDir).catch(() => undefined),
+  const client = await program.until('the agent accepts a connection', START_MS, () =>
+    AgentClient.connect(flags['control-host'], controlPort, dataDir).catch(() => undefined),
   )
-  return { program, remote, dataDir, downloads, controlPort }
+  return { program, client, dataDir, downloads, controlPort }
 }

@@ -21,8 +21,8 @@ export class JoinRecorder {
   readonly torrents: number
   /** Ports of the acknowledged joins, by torrent. `asked` holds the ports of all attempted joins. */
   readonly answered: Set<number>[]
-  readonly asked: Set<number>[]
-  answeredJoins = 0
+  readonly requested: Set<number>[]
+  acknowledgedJoins = 0
   private readonly seed: number
   private readonly source: string
 
@@ -31,7 +31,7 @@ export class JoinRecorder {
     this.seed = seed
     this.source = source
     this.answered = Array.from({ length: torrents }, () => new Set())
-    this.asked = Array.from({ length: torrents }, () => new Set())
+    this.requested = Array.from({ length: torrents }, () => new Set())
   }
 
   infoHash(torrent: number): Uint8Array {
@@ -49,18 +49,18 @@ export class JoinRecorder {
     torrent: number,
     timeoutMs: number,
   ): Promise<UdpAnnounceResponse | string | undefined> {
-    const port = FIRST_PORT + this.asked[torrent]!.size
-    this.asked[torrent]!.add(port)
+    const port = FIRST_PORT + this.requested[torrent]!.size
+    this.requested[torrent]!.add(port)
     const response = await this.announce(client, torrent, port, EVENT_STARTED, 0, timeoutMs)
     if (typeof response === 'object') {
       this.answered[torrent]!.add(port)
-      this.answeredJoins++
+      this.acknowledgedJoins++
     }
     return response
   }
 
   isFull(torrent: number): boolean {
-    return this.asked[torrent]!.size >= MAX_SWARM_SIZE
+    return this.requested[torrent]!.size >= MAX_SWARM_SIZE
   }
 
   /** Returns the response, the message of an error response, or undefined on timeout. */
@@ -101,14 +101,17 @@ export class JoinRecorder {
   private async checkCounts(client: UdpClient, torrents: readonly number[]): Promise<Violation[]> {
     const infoHashes = torrents.map((torrent) => this.infoHash(torrent))
     const response = await withRetries(() => client.tryScrape(infoHashes, RESPONSE_TIMEOUT_MS))
-    if (response?.kind !== 'scrape') return [{ torrent: torrents[0]!, what: `expected a scrape response, got ${response?.kind}` }]
+    if (response?.kind !== 'scrape')
+      return [{ torrent: torrents[0]!, what: `expected a scrape response, got ${response?.kind}` }]
     const faults: Violation[] = []
     for (const [i, torrent] of torrents.entries()) {
       const counts = response.counts[i]!
       const total = counts.seeders + counts.leechers
-      const [min, max] = [this.answered[torrent]!.size, this.asked[torrent]!.size]
-      if (total < min) faults.push({ torrent, what: `the scrape counts ${total} peers, but ${min} were acknowledged` })
-      if (total > max) faults.push({ torrent, what: `the scrape counts ${total} peers, but only ${max} announced` })
+      const [min, max] = [this.answered[torrent]!.size, this.requested[torrent]!.size]
+      if (total < min)
+        faults.push({ torrent, what: `the scrape counts ${total} peers, but ${min} were acknowledged` })
+      if (total > max)
+        faults.push({ torrent, what: `the scrape counts ${total} peers, but only ${max} announced` })
     }
     return faults
   }
@@ -143,9 +146,13 @@ export class JoinRecorder {
         if (port !== requester && !shown.has(port))
           faults.push({ torrent, what: `lost the peer at port ${port}` })
       for (const peer of response.peers)
-        if (peer.address !== this.source || !this.asked[torrent]!.has(peer.port))
-          faults.push({ torrent, what: `the tracker returned a peer that never announced: ${peer.address}:${peer.port}` })
-      if (shown.has(requester)) faults.push({ torrent, what: 'the tracker returned the requesting peer itself' })
+        if (peer.address !== this.source || !this.requested[torrent]!.has(peer.port))
+          faults.push({
+            torrent,
+            what: `the tracker returned a peer that never announced: ${peer.address}:${peer.port}`,
+          })
+      if (shown.has(requester))
+        faults.push({ torrent, what: 'the tracker returned the requesting peer itself' })
     }
     return faults
   }

@@ -8,15 +8,15 @@ export const SKEP = join(THIS_TREE.root, 'skep.ts')
 
 export type SkepOptions = {
   /** Command prefix, such as `nsenter` or `prlimit`. */
-  readonly before?: readonly string[] | undefined
+  readonly commandPrefix?: readonly string[] | undefined
   /** Source tree and Node.js binary. Defaults to this tree. */
   readonly tree?: Tree | undefined
 }
 
 export const skepCommand = (
   args: readonly string[],
-  { before = [], tree = THIS_TREE }: SkepOptions = {},
-): string[] => [...before, tree.node, join(tree.root, 'skep.ts'), ...args]
+  { commandPrefix = [], tree = THIS_TREE }: SkepOptions = {},
+): string[] => [...commandPrefix, tree.node, join(tree.root, 'skep.ts'), ...args]
 
 /** Runs `skep` and returns its standard output. Rejects with all output unless the exit code is 0. */
 export async function runSkep(args: readonly string[], options: SkepOptions = {}): Promise<string> {

@@ -28,13 +28,13 @@ export type TrackerOptions = SkepOptions &
     readonly httpPort: number
     readonly hosts: readonly string[]
     /** More flags. They get their deprecated names if `tree` is another version. */
-    readonly more?: readonly string[]
+    readonly extraFlags?: readonly string[]
   }
 
 export type Tracker = { readonly program: Program; readonly udpPort: number; readonly httpPort: number }
 
 export function trackerCommand(options: TrackerOptions): string[] {
-  const { more = [], tree = THIS_TREE } = options
+  const { extraFlags = [], tree = THIS_TREE } = options
   const flags = toFlags({
     'data-dir': options.dataDir,
     host: options.hosts.join(','),
@@ -43,7 +43,10 @@ export function trackerCommand(options: TrackerOptions): string[] {
     'control-port': 0,
     'log-format': 'json',
   })
-  return skepCommand(['tracker', ...flags, ...(tree === THIS_TREE ? more : deprecatedFlags(more))], options)
+  return skepCommand(
+    ['tracker', ...flags, ...(tree === THIS_TREE ? extraFlags : deprecatedFlags(extraFlags))],
+    options,
+  )
 }
 
 export const startTracker = (options: TrackerOptions): Tracker => ({
@@ -76,7 +79,7 @@ export type Stats = {
   readonly peers: number
   readonly seeders: number
   readonly leechers: number
-  readonly answers: number
+  readonly responses: number
   readonly log: { readonly bytes: number; readonly applied: number; readonly commit: number }
   readonly events: Record<string, number>
   readonly udp: Record<string, number>

@@ -50,7 +50,7 @@ export class UdpClient {
   readonly family: 4 | 6
   connectionId = 0n
   /** Received datagrams that matched no pending request. */
-  readonly strays: Uint8Array[] = []
+  readonly unmatched: Uint8Array[] = []
   private readonly socket: Socket
   private readonly host: string
   private readonly port: number
@@ -82,7 +82,7 @@ export class UdpClient {
     if (from.address !== this.host || from.port !== this.port) return
     const response = decodeUdpResponse(data, this.family)
     if (response.kind === 'refused' || !this.waiting.has(response.transactionId))
-      return void this.strays.push(data)
+      return void this.unmatched.push(data)
     this.waiting.get(response.transactionId)!(response)
     this.waiting.delete(response.transactionId)
   }
@@ -105,7 +105,7 @@ export class UdpClient {
     return this.transaction
   }
 
-  ask(bytes: Uint8Array, transactionId: number): Promise<UdpResponse> {
+  request(bytes: Uint8Array, transactionId: number): Promise<UdpResponse> {
     const response = this.expect(transactionId)
     this.sendRaw(bytes)
     return response
@@ -113,7 +113,7 @@ export class UdpClient {
 
   async connect(): Promise<this> {
     const transactionId = this.nextTransaction()
-    const response = await this.ask(encodeRequest({ kind: 'connect', transactionId }), transactionId)
+    const response = await this.request(encodeRequest({ kind: 'connect', transactionId }), transactionId)
     if (response.kind !== 'connect') throw new Error(`connect got a response of type ${response.kind}`)
     this.connectionId = response.connectionId
     this.connectedMs = performance.now()
@@ -129,12 +129,15 @@ export class UdpClient {
 
   announce(fields: AnnounceFields): Promise<UdpResponse> {
     const transactionId = this.nextTransaction()
-    return this.ask(this.announceBytes(fields, transactionId), transactionId)
+    return this.request(this.announceBytes(fields, transactionId), transactionId)
   }
 
   scrape(infoHashes: readonly Uint8Array[]): Promise<UdpResponse> {
     const [connectionId, transactionId] = [this.connectionId, this.nextTransaction()]
-    return this.ask(encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes }), transactionId)
+    return this.request(
+      encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes }),
+      transactionId,
+    )
   }
 
   /** Like `announce`, but connects when necessary, and returns undefined if a request times out. */
@@ -163,9 +166,9 @@ export class UdpClient {
    * datagrams of one socket staying in order.
    */
   async silence(): Promise<boolean> {
-    const [strays, unanswered] = [this.strays.length, this.waiting.size]
+    const [strays, unanswered] = [this.unmatched.length, this.waiting.size]
     await this.connect()
-    return this.strays.length === strays && this.waiting.size === unanswered
+    return this.unmatched.length === strays && this.waiting.size === unanswered
   }
 
   /**

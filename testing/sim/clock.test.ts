@@ -54,61 +54,61 @@ test('cancelled one-shot and repeating timers do not run', () => {
 })
 
 test('timers fire early on a fast clock and late on a slow one', () => {
-  const world = new VirtualClock()
-  const fast = new MemberClock(world, 5000, 1.25)
-  const slow = new MemberClock(world, 0, 0.5)
+  const context = new VirtualClock()
+  const fast = new MemberClock(context, 5000, 1.25)
+  const slow = new MemberClock(context, 0, 0.5)
   const ran: string[] = []
-  fast.after(1000, () => ran.push(`fast ${Math.round(world.now())} ${fast.now()}`))
-  slow.after(1000, () => ran.push(`slow ${Math.round(world.now())} ${slow.now()}`))
-  world.advance(3000)
+  fast.after(1000, () => ran.push(`fast ${Math.round(context.now())} ${fast.now()}`))
+  slow.after(1000, () => ran.push(`slow ${Math.round(context.now())} ${slow.now()}`))
+  context.advance(3000)
   assert.deepEqual(ran, ['fast 800 6000', 'slow 2000 1000'])
 })
 
 test('a jump or rate change reschedules timers, and a backward jump throws', () => {
-  const world = new VirtualClock()
-  const clock = new MemberClock(world, 0, 1)
+  const context = new VirtualClock()
+  const clock = new MemberClock(context, 0, 1)
   const ran: number[] = []
-  clock.after(1000, () => ran.push(Math.round(world.now())))
-  clock.after(5000, () => ran.push(Math.round(world.now())))
-  world.advance(100)
+  clock.after(1000, () => ran.push(Math.round(context.now())))
+  clock.after(5000, () => ran.push(Math.round(context.now())))
+  context.advance(100)
   clock.jump(2000)
-  world.advance(1)
+  context.advance(1)
   assert.deepEqual(ran, [100])
   clock.setRate(2)
-  world.advance(10_000)
+  context.advance(10_000)
   // The clock reads 2101 at world time 101. The remaining 2899 ms take half as long.
   assert.deepEqual(ran, [100, Math.round(101 + 2899 / 2)])
   assert.throws(() => clock.jump(-1), /cannot go back/)
 })
 
 test('a paused clock runs overdue timers in order on resume, and clear drops all timers', () => {
-  const world = new VirtualClock()
-  const clock = new MemberClock(world, 0, 1)
+  const context = new VirtualClock()
+  const clock = new MemberClock(context, 0, 1)
   const ran: string[] = []
-  clock.after(20, () => ran.push(`b ${Math.round(world.now())}`))
-  clock.after(10, () => ran.push(`a ${Math.round(world.now())}`))
-  clock.after(90, () => ran.push(`c ${Math.round(world.now())}`))
+  clock.after(20, () => ran.push(`b ${Math.round(context.now())}`))
+  clock.after(10, () => ran.push(`a ${Math.round(context.now())}`))
+  clock.after(90, () => ran.push(`c ${Math.round(context.now())}`))
   clock.stop()
-  world.advance(50)
+  context.advance(50)
   assert.deepEqual([ran, clock.standing], [[], true])
   clock.goOn()
-  world.advance(1)
+  context.advance(1)
   assert.deepEqual(ran, ['a 50', 'b 50'])
   clock.clear()
-  world.advance(100)
+  context.advance(100)
   assert.equal(ran.length, 2)
 })
 
 test('a timer with a fractional delay never fires before the clock reads its due time', () => {
-  const world = new VirtualClock()
-  const member = new MemberClock(world, 1000, 1.0003)
+  const context = new VirtualClock()
+  const member = new MemberClock(context, 1000, 1.0003)
   for (const ms of [0.0001, 0.3, 1 / 3, 2.00001]) {
     const until = member.now() + ms
     let shown = 0
     member.after(ms, () => {
       shown = member.now()
     })
-    assert.ok(world.step())
+    assert.ok(context.step())
     assert.ok(shown >= until, `${shown} for ${until}`)
   }
 })

@@ -122,7 +122,7 @@ type MemberTimer = { at: number; due: number; event: Timer | null; readonly run:
 
 /** A member's monotonic clock, with its own origin and rate. */
 export class MemberClock implements Ticker {
-  private readonly world: VirtualClock
+  private readonly context: VirtualClock
   private own: number
   private anchor: number
   private rate: number
@@ -133,11 +133,11 @@ export class MemberClock implements Ticker {
    * `originMs` is the initial reading. `rate` is the number of this clock's milliseconds per global
    * millisecond.
    */
-  constructor(world: VirtualClock, originMs: number, rate: number) {
-    this.world = world
+  constructor(context: VirtualClock, originMs: number, rate: number) {
+    this.context = context
     this.own = originMs
     this.rate = rate
-    this.anchor = world.now()
+    this.anchor = context.now()
   }
 
   /** Returns the time rounded down to 1/1024 ms, so that sums of readings are exact in floating point. */
@@ -146,7 +146,7 @@ export class MemberClock implements Ticker {
   }
 
   private exact(): number {
-    return this.own + (this.world.now() - this.anchor) * this.rate
+    return this.own + (this.context.now() - this.anchor) * this.rate
   }
 
   /** Rounds the due time up to a whole step, so that callers do not keep waiting for a remaining fraction. */
@@ -161,7 +161,7 @@ export class MemberClock implements Ticker {
   cancel(timer: Timer): void {
     const own = timer as MemberTimer
     this.timers.delete(own)
-    if (own.event !== null) this.world.cancel(own.event)
+    if (own.event !== null) this.context.cancel(own.event)
   }
 
   /**
@@ -200,11 +200,11 @@ export class MemberClock implements Ticker {
 
   private change(jumpMs: number, rate: number): void {
     this.own = this.exact() + jumpMs
-    this.anchor = this.world.now()
+    this.anchor = this.context.now()
     this.rate = rate
     const timers = [...this.timers].sort((a, b) => a.due - b.due)
     for (const timer of timers) {
-      if (timer.event !== null) this.world.cancel(timer.event)
+      if (timer.event !== null) this.context.cancel(timer.event)
       this.queue(timer)
     }
   }
@@ -213,7 +213,7 @@ export class MemberClock implements Ticker {
     timer.event = null
     timer.at = Number.POSITIVE_INFINITY
     if (this.stopped) return
-    timer.event = this.world.after((timer.due - this.exact()) / this.rate + LATE_MS, () => {
+    timer.event = this.context.after((timer.due - this.exact()) / this.rate + LATE_MS, () => {
       this.timers.delete(timer)
       timer.run()
     })

@@ -9,16 +9,16 @@ import { Random } from './random.ts'
 const setUp = (seed: number, weather: Partial<NetworkConditions> = {}) => {
   const clock = new VirtualClock()
   const got: string[] = []
-  const fates: DeliveryEvent[] = []
+  const events: DeliveryEvent[] = []
   const broken: string[] = []
   const network = new Network<number>(clock, new Random(seed), {
     deliver: (from, to, payload) => got.push(`${from}>${to}:${payload}`),
-    fate: (fate) => fates.push(fate),
+    result: (result) => events.push(result),
     broken: (from, to) => broken.push(`${from}>${to}`),
   })
   network.weather = { ...RELIABLE_CONDITIONS, ...weather }
-  const count = (fate: DeliveryEvent): number => fates.filter((f) => f === fate).length
-  return { clock, network, got, fates, broken, count }
+  const count = (result: DeliveryEvent): number => events.filter((f) => f === result).length
+  return { clock, network, got, events, broken, count }
 }
 const numbers = (n: number): number[] => Array.from({ length: n }, (_, i) => i)
 

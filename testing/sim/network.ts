@@ -34,7 +34,7 @@ export type DeliveryEvent = 'waits' | 'repeated' | 'delivered' | 'lost' | 'cut'
 export type NetworkEvents<T> = {
   deliver(from: number, to: number, payload: T): void
   /** Called for each step in the life of a message, for tracing and counting. */
-  fate?(fate: DeliveryEvent, from: number, to: number, payload: T): void
+  result?(result: DeliveryEvent, from: number, to: number, payload: T): void
   /** Called when a connection breaks. Its messages that were still in flight are lost. */
   broken?(from: number, to: number, channel: number): void
 }
@@ -178,8 +178,8 @@ export class Network<T> {
     })
   }
 
-  private report(fate: DeliveryEvent, from: number, to: number, payload: T): void {
-    this.events.fate?.(fate, from, to, payload)
+  private report(result: DeliveryEvent, from: number, to: number, payload: T): void {
+    this.events.result?.(result, from, to, payload)
   }
 
   private link(from: number, to: number): Link {

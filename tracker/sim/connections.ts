@@ -5,8 +5,8 @@ import type { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { CHANNELS } from '../replica/transport/frames/types.ts'
-import type { Frame, Member } from './host.ts'
 import type { Trace } from './env/trace.ts'
+import type { Frame, Member } from './host.ts'
 
 /** Interval between reconnection attempts. */
 const DIAL_MS = 150
@@ -42,7 +42,7 @@ export class Connections {
     this.network = new Network<Frame>(clock, random, {
       deliver: (from, to, frame) => this.arrive(from, to, frame),
       broken: (from, to, channel) => this.broken(from, to, channel),
-      fate: (outcome, from, to, frame) => {
+      result: (outcome, from, to, frame) => {
         if (outcome === 'waits') trace.note(from, 'send', to, ...frame.label)
         else if (outcome === 'repeated') trace.note(from, 'repeated', to, ...frame.label)
         else if (outcome !== 'delivered') trace.note(from, 'lost', to, ...frame.label)

@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import {
-  isHandshakePrefix,
   decodeHandshake,
   encodeBlockHead,
   encodeHandshake,
   encodeLong,
   encodeShort,
+  isHandshakePrefix,
   MESSAGE,
   PeerDecoder,
 } from './peer-wire.ts'
@@ -90,7 +90,7 @@ test('decodes a stream identically however it is split into chunks', () => {
 })
 
 test('rejects an oversized message by its header, before the body arrives', () => {
-  const begins = (length: number, kind: number): string[] => {
+  const decodeHeader = (length: number, kind: number): string[] => {
     const bytes = new Uint8Array(5)
     new DataView(bytes.buffer).setUint32(0, length)
     bytes[4] = kind
@@ -99,20 +99,27 @@ test('rejects an oversized message by its header, before the body arrives', () =
   assert.deepEqual(decodeAll([Uint8Array.of(0x7f, 0xff, 0xff, 0xff)]), [
     'refused: invalid message length: 2147483647 bytes',
   ])
-  assert.deepEqual(begins(9 + 128 * 1024 + 1, MESSAGE.piece), ['refused: invalid block length: 131073 bytes'])
-  assert.deepEqual(begins(9, MESSAGE.piece), ['refused: invalid block length: 0 bytes'])
-  assert.deepEqual(begins(1 + 14, MESSAGE.bitfield), ['refused: invalid bitfield length: 14 bytes'])
-  assert.deepEqual(begins(6, MESSAGE.have), ['refused: invalid length for message type 4: 6 bytes'])
-  assert.deepEqual(begins(9 + 128 * 1024, MESSAGE.piece), [])
-  assert.deepEqual(begins(128 * 1024 + 1, MESSAGE.extended), [])
-  assert.deepEqual(begins(128 * 1024 + 2, MESSAGE.extended), [
+  assert.deepEqual(decodeHeader(9 + 128 * 1024 + 1, MESSAGE.piece), [
+    'refused: invalid block length: 131073 bytes',
+  ])
+  assert.deepEqual(decodeHeader(9, MESSAGE.piece), ['refused: invalid block length: 0 bytes'])
+  assert.deepEqual(decodeHeader(1 + 14, MESSAGE.bitfield), ['refused: invalid bitfield length: 14 bytes'])
+  assert.deepEqual(decodeHeader(6, MESSAGE.have), ['refused: invalid length for message type 4: 6 bytes'])
+  assert.deepEqual(decodeHeader(9 + 128 * 1024, MESSAGE.piece), [])
+  assert.deepEqual(decodeHeader(128 * 1024 + 1, MESSAGE.extended), [])
+  assert.deepEqual(decodeHeader(128 * 1024 + 2, MESSAGE.extended), [
     'refused: invalid length of an extension message: 131073 bytes',
   ])
 })
 
 test('a stopped decoder emits no further messages, even from the current chunk', () => {
   const kinds: number[] = []
-  const nothing = { onBlockStart: () => {}, onBlockData: () => true, onBlockEnd: () => {}, onLongMessage: () => {} }
+  const nothing = {
+    onBlockStart: () => {},
+    onBlockData: () => true,
+    onBlockEnd: () => {},
+    onLongMessage: () => {},
+  }
   const decoder: PeerDecoder = new PeerDecoder(
     {
       ...nothing,

@@ -18,26 +18,26 @@ function pair(maxMessageBytes = 1 << 20) {
       onMessage: (text) => received.push(text),
       onClose: (code, reason) => ended.push([code, reason]),
     })
-  const [page, agent] = [end(true, up), end(false, down)]
+  const [webUi, agent] = [end(true, up), end(false, down)]
   const carry = (): void => {
     while (up.length + down.length > 0) {
       for (const record of up.splice(0)) agent.receive(record)
-      for (const record of down.splice(0)) page.receive(record)
+      for (const record of down.splice(0)) webUi.receive(record)
     }
   }
-  return { page, agent, up, down, said: received, ended, carry }
+  return { webUi, agent, up, down, received, ended, carry }
 }
 
 test('delivers a long message intact while limiting the bytes in flight to the window', () => {
-  const { page, up, said: received, carry } = pair()
+  const { webUi, up, received, carry } = pair()
   const text = 'añ😀'.repeat(50_000)
-  page.send(text)
-  page.send('')
+  webUi.send(text)
+  webUi.send('')
   assert.ok(up.reduce((sum, { length }) => sum + length, 0) < WINDOW_BYTES * 1.5)
-  assert.ok(page.bufferedAmount > 300_000)
+  assert.ok(webUi.bufferedAmount > 300_000)
   carry()
   assert.deepEqual(received, [text, ''])
-  assert.ok(page.bufferedAmount < WINDOW_BYTES / 2)
+  assert.ok(webUi.bufferedAmount < WINDOW_BYTES / 2)
 })
 
 test('closes the channel when a record is dropped, replayed, modified or reordered', () => {
@@ -50,9 +50,9 @@ test('closes the channel when a record is dropped, replayed, modified or reorder
     (up) => up.reverse(),
   ]
   for (const change of tamper) {
-    const { page, up, said: received, ended, carry } = pair()
-    page.send('one')
-    page.send('two')
+    const { webUi, up, received, ended, carry } = pair()
+    webUi.send('one')
+    webUi.send('two')
     change(up)
     carry()
     assert.deepEqual(ended, [[CLOSE_ABNORMAL, '']])
@@ -69,8 +69,8 @@ test('delivers the close code and reason, and closes on an oversized message', (
     [4401, 'revoked'],
   ])
   const second = pair(1000)
-  second.page.send('x'.repeat(2000))
+  second.webUi.send('x'.repeat(2000))
   second.carry()
   assert.equal(second.ended[0]![0], 1009)
-  assert.deepEqual(second.said, [])
+  assert.deepEqual(second.received, [])
 })

@@ -235,7 +235,7 @@ const eventsOf = ({ announces }: FakeTracker, hash = HASH): string[] =>
 /** Adds a torrent; `responded` resolves with the first response of a tracker. */
 function session(trackers: Trackers, url: string, more: Partial<TorrentOptions> = {}) {
   const { promise: responded, resolve: onState } = Promise.withResolvers<void>()
-  return { its: trackers.add(torrent([[url]], { ...more, onState })), answered: responded }
+  return { torrentTrackers: trackers.add(torrent([[url]], { ...more, onState })), responded }
 }
 
 for (const slow of ['started', 'stopped'])
@@ -244,15 +244,15 @@ for (const slow of ['started', 'stopped'])
     const trackers = agent([tracker.http])
     const held = holdFirst(tracker, slow)
     const first = session(trackers, tracker.http)
-    await (slow === 'started' ? held : first.answered)
-    void first.its.stop()
+    await (slow === 'started' ? held : first.responded)
+    void first.torrentTrackers.stop()
     const release = await held
     // A session that ends before it has announced sends nothing.
-    void session(trackers, tracker.http).its.stop()
+    void session(trackers, tracker.http).torrentTrackers.stop()
     const last = session(trackers, tracker.http)
     await roundTrip(trackers, tracker.http)
     await release()
-    await last.answered
+    await last.responded
     assert.deepEqual(eventsOf(tracker), ['started', 'stopped', 'started'])
   })
 
@@ -261,14 +261,14 @@ test('`started` waits for the UDP retransmission of `stopped`, for each info-has
   const trackers = agent([tracker.udp])
   const hybrid = { infoHashes: [HASH, SECOND] }
   const first = session(trackers, tracker.udp, hybrid)
-  await first.answered
+  await first.responded
   tracker.onUdp = (bytes) => {
     if (!Buffer.from(bytes).includes(Buffer.from(SECOND))) return undefined
     tracker.onUdp = () => undefined
     return null
   }
-  await first.its.stop()
-  await session(trackers, tracker.udp, hybrid).answered
+  await first.torrentTrackers.stop()
+  await session(trackers, tracker.udp, hybrid).responded
   assert.deepEqual(eventsOf(tracker, SECOND), ['started', 'stopped', 'started'])
 })
 
@@ -276,14 +276,14 @@ test('a `completed` that is in flight during a pause is not repeated', async () 
   const tracker = await fakeTracker()
   const trackers = agent([tracker.http])
   const first = session(trackers, tracker.http)
-  await first.answered
+  await first.responded
   const held = holdFirst(tracker, 'completed')
-  first.its.completed()
+  first.torrentTrackers.completed()
   const release = await held
-  void first.its.stop()
+  void first.torrentTrackers.stop()
   const second = session(trackers, tracker.http, { completed: true })
   await release()
-  await second.answered
+  await second.responded
   await trackers.stop()
   assert.deepEqual(eventsOf(tracker), ['started', 'completed', 'stopped', 'started', 'stopped'])
 })
@@ -291,7 +291,7 @@ test('a `completed` that is in flight during a pause is not repeated', async () 
 test('a download that ends just before the session does sends `completed` before `stopped`', async () => {
   const tracker = await fakeTracker()
   const trackers = agent([tracker.udp])
-  const { its: torrentTrackers, answered: responded } = session(trackers, tracker.udp)
+  const { torrentTrackers, responded } = session(trackers, tracker.udp)
   await responded
   torrentTrackers.completed()
   await trackers.stop()

@@ -13,8 +13,8 @@ import {
   PUBLIC_KEY_BYTES,
   streamsOf,
 } from './keys.ts'
-import { EncryptedTransport } from './rc4-transport.ts'
 import type { Rc4 } from './rc4.ts'
+import { EncryptedTransport } from './rc4-transport.ts'
 
 const MAX_PADDING_BYTES = 512
 const HASH_BYTES = 20
@@ -58,7 +58,7 @@ abstract class MseHandshake implements TransportListener {
     while (this.next?.()) {}
   }
 
-  closed(reason: string): void {
+  onClose(reason: string): void {
     if (this.next !== null) this.callbacks.failed(reason)
     this.next = null
   }
@@ -106,7 +106,10 @@ abstract class MseHandshake implements TransportListener {
     this.transport.write(bytes)
   }
 
-  /** Completes the handshake. `initialPayload` is decrypted payload that precedes the remaining buffered bytes. */
+  /**
+   * Completes the handshake. `initialPayload` is decrypted payload that precedes the remaining buffered
+   * bytes.
+   */
   protected complete(method: number, decryptor: Rc4, encryptor: Rc4, initialPayload: Buffer): false {
     this.next = null
     const rest = this.buffered

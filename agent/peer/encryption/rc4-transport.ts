@@ -9,7 +9,7 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
   readonly port: number
   readonly incoming: boolean
   readonly encrypted = true
-  listener: TransportListener = { onData: () => {}, closed: () => {} }
+  listener: TransportListener = { onData: () => {}, onClose: () => {} }
   private readonly inner: PeerTransport
   private readonly decryptor: Rc4
   private readonly encryptor: Rc4
@@ -29,8 +29,8 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
     this.listener.onData(bytes, from, to)
   }
 
-  closed(reason: string): void {
-    this.listener.closed(reason)
+  onClose(reason: string): void {
+    this.listener.onClose(reason)
   }
 
   get bufferedBytes(): number {
@@ -45,10 +45,10 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
     this.inner.send()
   }
 
-  write(bytes: Uint8Array, taken?: () => void): void {
+  write(bytes: Uint8Array, onWritten?: () => void): void {
     const copy = Buffer.from(bytes)
     this.encryptor.apply(copy, 0, copy.length)
-    this.inner.write(copy, taken)
+    this.inner.write(copy, onWritten)
   }
 
   pause(): void {

@@ -40,7 +40,7 @@ class TcpTransport implements PeerTransport {
     socket.on('error', (error: NodeJS.ErrnoException) => {
       this.closeReason = error.code ?? error.message
     })
-    socket.on('close', () => this.listener.closed(this.closeReason))
+    socket.on('close', () => this.listener.onClose(this.closeReason))
   }
 
   get bufferedBytes(): number {
@@ -55,8 +55,8 @@ class TcpTransport implements PeerTransport {
     this.socket.uncork()
   }
 
-  write(bytes: Uint8Array, taken?: () => void): void {
-    this.socket.write(bytes, taken)
+  write(bytes: Uint8Array, onWritten?: () => void): void {
+    this.socket.write(bytes, onWritten)
   }
 
   /** Passes received bytes to the listener. */
@@ -102,7 +102,7 @@ function sharedOnRead(ref: { transport: TcpTransport | null }) {
 }
 
 /**
- * Connects to a peer. Calls `opened` on success, or the listener's `closed` with the reason on failure or
+ * Connects to a peer. Calls `opened` on success, or the listener's `onClose` with the reason on failure or
  * timeout.
  */
 export function dialTcp(
@@ -154,7 +154,7 @@ export function listenTcp(
   })
 }
 
-const NOOP_LISTENER: TransportListener = { onData: () => {}, closed: () => {} }
+const NOOP_LISTENER: TransportListener = { onData: () => {}, onClose: () => {} }
 
 type WithHandle = { _handle?: object | null }
 

@@ -14,13 +14,14 @@ export type PeerTransport = {
   cork(): void
   send(): void
   /**
-   * Writes `bytes`. The caller must not modify them until `taken` is called, or ever if `taken` is omitted.
+   * Writes `bytes`. The caller must not modify them until `onWritten` is called, or ever if `onWritten` is
+   * omitted.
    */
-  write(bytes: Uint8Array, taken?: () => void): void
+  write(bytes: Uint8Array, onWritten?: () => void): void
   /** Stops reading until `resume`, which applies backpressure to the peer. */
   pause(): void
   resume(): void
-  /** Closes immediately and discards unsent data. The listener's `closed` is called afterwards. */
+  /** Closes immediately and discards unsent data. The listener's `onClose` is called afterwards. */
   close(): void
 }
 
@@ -28,5 +29,5 @@ export type TransportListener = {
   /** Receives data. `bytes` is valid only during the call and may be modified. */
   onData(bytes: Buffer, from: number, to: number): void
   /** Called once, after all other calls. */
-  closed(reason: string): void
+  onClose(reason: string): void
 }

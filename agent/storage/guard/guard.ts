@@ -27,7 +27,7 @@ const NONBLOCK = constants.O_NONBLOCK ?? 0
 const WRITE_FLAGS = constants.O_RDWR | NONBLOCK | (constants.O_NOFOLLOW ?? 0)
 /**
  * Writes to a file that are closer together than this form one burst. The file is checked before a burst and
- * its mark is taken after it, so a fast download pays for almost no `stat` calls.
+ * its stamp is taken after it, so a fast download pays for almost no `stat` calls.
  */
 const BURST_GAP_MS = 5
 
@@ -38,7 +38,7 @@ export type GuardOptions = {
   /** `directoryId` of the ledger's root. */
   readonly rootId: string
   /** The state of each file as the torrent knows it, or null if the file does not exist. */
-  readonly marks: readonly (FileStamp | null)[]
+  readonly stamps: readonly (FileStamp | null)[]
 }
 
 export type Write = {
@@ -55,8 +55,8 @@ let lastGuard = 0
 
 export class FileGuard {
   readonly ledger: Ledger
-  /** Only the agent's own writes update a mark, so a change by another program is never mistaken for one. */
-  readonly marks: (FileStamp | null)[]
+  /** Only the agent's own writes update a stamp, so a change by another program is never mistaken for one. */
+  readonly stamps: (FileStamp | null)[]
   /** Called with the old and new path when a file continues under another name. */
   onConflict: (from: string, to: string) => void = () => {}
   private readonly registry: Registry
@@ -70,12 +70,12 @@ export class FileGuard {
   private readonly bursts = new Map<number, NodeJS.Timeout>()
   private nextToCheck = 0
 
-  constructor({ ledger, registry, handles, rootId, marks }: GuardOptions) {
+  constructor({ ledger, registry, handles, rootId, stamps }: GuardOptions) {
     this.ledger = ledger
     this.registry = registry
     this.handles = handles
     this.rootId = rootId
-    this.marks = [...marks]
+    this.stamps = [...stamps]
     this.paths = new Paths(ledger, registry)
   }
 
@@ -105,17 +105,17 @@ export class FileGuard {
     })
   }
 
-  /** Waits for the queued writes of the given files, and brings their marks up to date. */
+  /** Waits for the queued writes of the given files, and brings their stamps up to date. */
   async settle(files: Iterable<number> = [...this.queues.keys(), ...this.bursts.keys()]): Promise<void> {
     await Promise.all(Array.from(files, (file) => this.enqueue(file, () => this.endBurst(file))))
   }
 
   /** True if another program has changed or removed the file. A file that is being written is not checked. */
   async hasChanged(file: number): Promise<boolean> {
-    const mark = this.marks[file]!
-    if (mark === null || this.isBusy(file)) return false
+    const stamp = this.stamps[file]!
+    if (stamp === null || this.isBusy(file)) return false
     const now = await fileAt(this.ledger.pathOf(file))
-    return this.marks[file] === mark && !this.isBusy(file) && !this.isExpected(file, now, sameSizeAndTime)
+    return this.stamps[file] === stamp && !this.isBusy(file) && !this.isExpected(file, now, sameSizeAndTime)
   }
 
   /**
@@ -124,7 +124,7 @@ export class FileGuard {
    */
   async scan(limit: number): Promise<{ readonly checked: number; readonly changed: string | null }> {
     const from = this.nextToCheck
-    const to = Math.min(this.marks.length, from + limit)
+    const to = Math.min(this.stamps.length, from + limit)
     const checked = to - from
     this.nextToCheck = checked < limit ? 0 : to
     if (!(await this.rootExists())) return { checked, changed: this.ledger.root }
@@ -141,9 +141,9 @@ export class FileGuard {
   /** Deletes the parts file. */
   async deletePartsFile(): Promise<void> {
     const { partsFile } = this.ledger
-    if (this.marks[partsFile] === null) return
+    if (this.stamps[partsFile] === null) return
     await this.settle([partsFile])
-    this.marks[partsFile] = null
+    this.stamps[partsFile] = null
     await this.forget(partsFile)
     await deletePartsFile(this.ledger)
   }
@@ -155,7 +155,7 @@ export class FileGuard {
 
   async close(): Promise<void> {
     await this.settle()
-    for (const file of this.marks.keys()) await this.forget(file)
+    for (const file of this.stamps.keys()) await this.forget(file)
   }
 
   private keyOf(file: number): string {
@@ -188,11 +188,11 @@ export class FileGuard {
     return done
   }
 
-  /** True if the file matches its mark, or a torrent with the same data has written it since. */
+  /** True if the file matches its stamp, or a torrent with the same data has written it since. */
   private isExpected(file: number, now: FileState | null, matches: typeof isUnchanged): boolean {
-    if (matches(this.marks[file]!, now)) return true
+    if (matches(this.stamps[file]!, now)) return true
     if (now === null || this.registry.coWriter(this.ledger, file, now) === undefined) return false
-    this.marks[file] = now
+    this.stamps[file] = now
     return true
   }
 
@@ -203,7 +203,7 @@ export class FileGuard {
     const { ledger } = this
     const path = ledger.pathOf(file)
     if (!ledger.placed || ledger.files[file]!.role === 'published') throw new FileChangedError(path)
-    if (this.marks[file] === null) await this.registry.exclusive(path, () => this.create(file, write))
+    if (this.stamps[file] === null) await this.registry.exclusive(path, () => this.create(file, write))
     else {
       const record = ledger.files[file]!
       const [now, isAllowed] = await Promise.all([fileAt(path), this.paths.isInAllowedDirectory(record)])
@@ -232,19 +232,19 @@ export class FileGuard {
     this.bursts.delete(file)
     const { ledger } = this
     const now = await fileAt(ledger.pathOf(file))
-    // If another file has taken its place, the old mark stays and the next check reports the change.
+    // If another file has taken its place, the old stamp stays and the next check reports the change.
     if (now !== null && this.isRecorded(file, now)) this.remember(file, now)
     ledger.writing.delete(file)
   }
 
   private remember(file: number, now: FileState): void {
-    this.marks[file] = now
+    this.stamps[file] = now
     this.ledger.written.set(file, now)
   }
 
   /** True if `now` is the file in the ledger. Two files can have the same creation time, but not both. */
   private isRecorded(file: number, now: FileState): boolean {
-    return hasId(now, this.ledger.files[file]!.id) && now.inode === this.marks[file]?.inode
+    return hasId(now, this.ledger.files[file]!.id) && now.inode === this.stamps[file]?.inode
   }
 
   /** Creates the file under its reserved name, or under a numbered name if that one has been taken. */
@@ -260,7 +260,7 @@ export class FileGuard {
     const coWriter = now === null ? undefined : this.registry.coWriter(ledger, file, now)
     if (coWriter !== undefined) {
       ledger.update(file, { role: coWriter.files[file]!.role, id: now!.id })
-      this.marks[file] = now
+      this.stamps[file] = now
       return
     }
     const before = ledger.pathOf(file)
@@ -305,16 +305,16 @@ export class FileGuard {
     await paths.createDirectories(target)
     const ranges = [{ from: 0, to: Number(source.sizeBytes) }]
     await copyFile(ledger, file, target, { role: 'created', ranges, signal: this.stopping.signal })
-    this.marks[file] = await fileAt(ledger.pathOf(file))
+    this.stamps[file] = await fileAt(ledger.pathOf(file))
     await this.forget(file)
     this.onConflict(before, ledger.pathOf(file))
   }
 
   private async openToRead(file: number): Promise<FileHandle> {
-    const [path, mark] = [this.ledger.pathOf(file), this.marks[file]!]
+    const [path, stamp] = [this.ledger.pathOf(file), this.stamps[file]!]
     // Whatever is at the path of a file that the torrent has not created yet is not the torrent's data.
-    if (mark === null) throw failure('ENOENT', `${path} does not exist yet`)
-    const isOwnChange = (): boolean => this.isBusy(file) || this.marks[file] !== mark
+    if (stamp === null) throw failure('ENOENT', `${path} does not exist yet`)
+    const isOwnChange = (): boolean => this.isBusy(file) || this.stamps[file] !== stamp
     return await openChecked(
       path,
       constants.O_RDONLY | NONBLOCK,

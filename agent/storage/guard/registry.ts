@@ -160,8 +160,10 @@ export function parentsOf(path: string): string[] {
 
 /** True if the torrent's writes led to the state `now`, or it has checked and written the file since. */
 function explains({ writing, written }: Ledger, file: number, now: FileState): boolean {
-  const mark = written.get(file)
-  return writing.has(file) || (mark !== undefined && (isUnchanged(mark, now) || mark.ctimeNs > now.ctimeNs))
+  const stamp = written.get(file)
+  return (
+    writing.has(file) || (stamp !== undefined && (isUnchanged(stamp, now) || stamp.ctimeNs > now.ctimeNs))
+  )
 }
 
 export const topOf = (path: string): string => path.split(sep, 1)[0]!

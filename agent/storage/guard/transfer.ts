@@ -4,8 +4,16 @@
 import { constants } from 'node:fs'
 import { type FileHandle, link, open, realpath, rename, rm, unlink } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { type FileState, failure, fileAt, hasId, type FileStamp, sameInode, stateOf } from '../fs/file-state.ts'
 import { syncFolder } from '../fs/atomic-write.ts'
+import {
+  type FileStamp,
+  type FileState,
+  failure,
+  fileAt,
+  hasId,
+  sameInode,
+  stateOf,
+} from '../fs/file-state.ts'
 import { fullPath, type Ledger, type Location, type Role } from './ledger.ts'
 
 const STEP_BYTES = 1024 * 1024
@@ -117,7 +125,7 @@ function arrive(ledger: Ledger, file: number, { root, path }: Location): void {
   ledger.update(file, { root, path, transfer: undefined })
 }
 
-const stampOf = (mark: FileStamp | null): string => `${mark?.sizeBytes}:${mark?.mtimeNs}`
+const stampOf = (stamp: FileStamp | null): string => `${stamp?.sizeBytes}:${stamp?.mtimeNs}`
 
 /** The name has the agent's own prefix, and does not grow with the name of the file. */
 const temporaryPath = (ledger: Ledger, file: number, target: Location): string =>

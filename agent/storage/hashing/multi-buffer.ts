@@ -14,8 +14,8 @@ import { type Native, openNative } from '../fs/native.ts'
 const MAX_LANES = 8
 /** The optimal and the smallest worthwhile number of lanes, by CPU flag. The first supported flag applies. */
 const WIDTHS = [
-  { flag: 'sha_ni', best: 2, min: 2 },
-  { flag: 'avx2', best: 8, min: 3 },
+  { flag: 'sha_ni', widest: 2, min: 2 },
+  { flag: 'avx2', widest: 8, min: 3 },
 ] as const
 const BLOCK_BYTES = 64
 /** Space for the bytes after the last full block, plus the padding. */
@@ -56,7 +56,7 @@ export function lanesCount(): number {
       )
     if (lanes !== null && !(passesSelfTest('sha1') && passesSelfTest('sha256'))) lanes = null
   }
-  return lanes?.width.best ?? 1
+  return lanes?.width.widest ?? 1
 }
 
 function openLanes(): Lanes | null {
@@ -145,7 +145,8 @@ class MultiBufferHash {
     let bytes = this.leftBytes
     if (bytes === 0) return 0
     for (const reader of readers) bytes = Math.min(bytes, reader.next())
-    for (let i = 0; i < readers.length; i++) this.setDescriptor(i, readers[i]!.take(bytes), bytes / BLOCK_BYTES)
+    for (let i = 0; i < readers.length; i++)
+      this.setDescriptor(i, readers[i]!.take(bytes), bytes / BLOCK_BYTES)
     this.leftBytes -= bytes
     return bytes
   }
@@ -156,8 +157,11 @@ class MultiBufferHash {
 
   runAsync(): Promise<void> {
     return new Promise((done, failed) =>
-      lanes!.functions[this.name].async(this.stateAddress, this.descriptorsAddress, this.laneGroups, (error) =>
-        error ? failed(error) : done(),
+      lanes!.functions[this.name].async(
+        this.stateAddress,
+        this.descriptorsAddress,
+        this.laneGroups,
+        (error) => (error ? failed(error) : done()),
       ),
     )
   }
@@ -166,7 +170,11 @@ class MultiBufferHash {
   end(): Uint8Array[] {
     for (const [i, { parts }] of this.readers.entries()) {
       const end = this.finalBlocks.subarray(i * FINAL_BLOCKS_BYTES, (i + 1) * FINAL_BLOCKS_BYTES)
-      this.setDescriptor(i, this.finalBlocksAddress + i * FINAL_BLOCKS_BYTES, writeFinalBlocks(end, parts, this.lengthBytes))
+      this.setDescriptor(
+        i,
+        this.finalBlocksAddress + i * FINAL_BLOCKS_BYTES,
+        writeFinalBlocks(end, parts, this.lengthBytes),
+      )
     }
     this.run()
     idle.push(this)

@@ -1,10 +1,10 @@
 // Hashes pieces that are already on disk, in order and on all cores. The caller selects the pieces and
 // evaluates the results.
 
-import type { PieceVerifier } from './digest.ts'
-import type { Folder } from './file-set.ts'
 import { HASH_BYTES, type HashKind } from '../hashing/job.ts'
 import type { HashPool } from '../hashing/pool.ts'
+import type { PieceVerifier } from './digest.ts'
+import type { Folder } from './file-set.ts'
 
 /**
  * Target size of one hashing job: large enough to amortize the thread message, small enough to cancel
@@ -19,24 +19,24 @@ export type HashPiecesOptions = {
   readonly pool: HashPool
   /** Piece indexes in ascending order. */
   readonly pieces: ArrayLike<number>
-  readonly hashes: HashKind
+  readonly hashKind: HashKind
   readonly signal: AbortSignal
   /** Called once per piece, in any order. The hash is null if the piece could not be read completely. */
-  hashed(piece: number, hash: Uint8Array | null): void
+  onHashed(piece: number, hash: Uint8Array | null): void
 }
 
-export type CheckOptions = Omit<HashPiecesOptions, 'hashes' | 'hashed'> & {
+export type CheckOptions = Omit<HashPiecesOptions, 'hashKind' | 'onHashed'> & {
   readonly verifier: PieceVerifier
   /** Called once per piece, in any order, with whether its hash matches. */
-  checked(piece: number, matches: boolean): void
+  onChecked(piece: number, matches: boolean): void
 }
 
 /** Hashes pieces and compares them with their expected hashes. */
-export const check = ({ verifier, checked, ...options }: CheckOptions): Promise<void> =>
+export const check = ({ verifier, onChecked, ...options }: CheckOptions): Promise<void> =>
   hashPieces({
     ...options,
-    hashes: verifier.hashes,
-    hashed: (piece, hash) => checked(piece, verifier.matches(piece, hash)),
+    hashKind: verifier.hashKind,
+    onHashed: (piece, hash) => onChecked(piece, verifier.matches(piece, hash)),
   })
 
 /** Resolves when all pieces are hashed, or shortly after `signal` aborts, leaving the rest unhashed. */
@@ -70,21 +70,21 @@ function* runsOf({ files, pieces }: HashPiecesOptions): Generator<Run> {
 }
 
 async function hashRun(options: HashPiecesOptions, first: number, count: number): Promise<void> {
-  const { files, pool, hashes: kind, signal } = options
+  const { files, pool, hashKind, signal } = options
   const { pieceLengthBytes, lengthBytes } = files.layout.contents
   const begin = first * pieceLengthBytes
   const length = Math.min(lengthBytes - begin, count * pieceLengthBytes)
   const hashes = await files
-    .open(begin, length, (parts) => pool.hash({ parts, pieceLengthBytes, kind }))
+    .open(begin, length, (parts) => pool.hash({ parts, pieceLengthBytes, kind: hashKind }))
     .catch(() => null)
   if (hashes === null && count > 1) {
     // A file is missing or cannot be opened. Retry piece by piece, since other files may be readable.
     for (let i = 0; i < count && !signal.aborted; i++) await hashRun(options, first + i, 1)
     return
   }
-  const hashBytes = HASH_BYTES[kind]
+  const hashBytes = HASH_BYTES[hashKind]
   for (let i = 0; i < count; i++) {
     const hash = hashes?.subarray(i * hashBytes, (i + 1) * hashBytes)
-    options.hashed(first + i, hash?.some((byte) => byte !== 0) ? hash : null)
+    options.onHashed(first + i, hash?.some((byte) => byte !== 0) ? hash : null)
   }
 }

@@ -24,7 +24,7 @@ export type Digest = {
 
 /** Verifies the pieces of one torrent. */
 export type PieceVerifier = {
-  readonly hashes: HashKind
+  readonly hashKind: HashKind
   /** False if the piece's expected hash is not known yet, as in a v2 torrent from a magnet link. */
   hasHash(piece: number): boolean
   hasAllHashes(): boolean
@@ -58,7 +58,7 @@ export function createPieceVerifier(
     const expected = (piece: number): Uint8Array =>
       pieceHashes.subarray(piece * SHA1_BYTES, (piece + 1) * SHA1_BYTES)
     return {
-      hashes: 'sha1',
+      hashKind: 'sha1',
       blockHash,
       hasHash: () => true,
       hasAllHashes: () => true,
@@ -68,7 +68,7 @@ export function createPieceVerifier(
   }
   if (roots === null) throw new Error('a v2 torrent needs its piece layers')
   return {
-    hashes: 'merkle',
+    hashKind: 'merkle',
     blockHash,
     hasHash: (piece) => roots.get(piece) !== null,
     hasAllHashes: () => roots.complete,

@@ -5,11 +5,11 @@
 import type { FileHandle } from 'node:fs/promises'
 import { failure } from '../fs/file-state.ts'
 import type { Handles } from '../fs/handles.ts'
-import type { Part } from '../hashing/job.ts'
-import type { Layout, FileRange } from '../fs/layout.ts'
+import type { FileRange, Layout } from '../fs/layout.ts'
+import type { Preallocate } from '../fs/preallocate.ts'
 import { FileChangedError } from '../guard/errors.ts'
 import type { FileGuard } from '../guard/guard.ts'
-import type { Preallocate } from '../fs/preallocate.ts'
+import type { Part } from '../hashing/job.ts'
 
 export type FolderResources = { readonly handles: Handles; readonly preallocate: Preallocate | null }
 
@@ -35,8 +35,8 @@ export class Folder {
   }
 
   /**
-   * Writes a range within one piece. Throws `FileChangedError` or the file system's error. Any part of the range
-   * may then have been written.
+   * Writes a range within one piece. Throws `FileChangedError` or the file system's error. Any part of the
+   * range may then have been written.
    */
   async write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     while (this.writeBarrier !== null) await this.writeBarrier
@@ -134,10 +134,13 @@ export class Folder {
 
   /**
    * Sets the skipped files. A skipped file that does not exist yet is not created. A file that is wanted
-   * again gets its bytes from the parts file, for the pieces that `keepsPiece` selects. Returns the files that
-   * came back.
+   * again gets its bytes from the parts file, for the pieces that `keepsPiece` selects. Returns the files
+   * that came back.
    */
-  async skip(skipped: ReadonlySet<number>, keepsPiece: (piece: number) => boolean): Promise<readonly number[]> {
+  async skip(
+    skipped: ReadonlySet<number>,
+    keepsPiece: (piece: number) => boolean,
+  ): Promise<readonly number[]> {
     const restored: number[] = []
     await this.withWritesPaused(async () => {
       await this.guard.settle()
@@ -146,7 +149,7 @@ export class Folder {
         if (!skipped.has(file)) {
           await this.restoreFromParts(file, keepsPiece)
           restored.push(file)
-        } else if ((this.guard.marks[file]?.sizeBytes ?? 0n) === 0n) this.skipped.add(file)
+        } else if ((this.guard.stamps[file]?.sizeBytes ?? 0n) === 0n) this.skipped.add(file)
       }
     })
     return restored
@@ -156,7 +159,7 @@ export class Folder {
     const { pieceLengthBytes } = this.layout.contents
     const { first, last } = this.layout.piecesOf(file)!
     const { partsFile } = this.guard.ledger
-    for (let piece = first; piece <= last && this.guard.marks[partsFile] !== null; piece++) {
+    for (let piece = first; piece <= last && this.guard.stamps[partsFile] !== null; piece++) {
       if (!keepsPiece(piece)) continue
       const all = this.layout.fileRanges(piece * pieceLengthBytes, this.layout.pieceBytes(piece))
       const range = all.find((one) => one.file === file)!
@@ -186,9 +189,9 @@ export class Folder {
     }
   }
 
-  /** Flushes a file to disk. A file that has changed is skipped: its mark makes the next start hash it. */
+  /** Flushes a file to disk. A file that has changed is skipped: its stamp makes the next start hash it. */
   async sync(file: number): Promise<void> {
-    if (this.guard.marks[file] === null) return
+    if (this.guard.stamps[file] === null) return
     try {
       await this.guard.read(file, (handle) => handle.datasync())
     } catch (error) {

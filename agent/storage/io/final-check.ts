@@ -4,13 +4,13 @@
 
 import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'
-import { type CheckOptions, check } from './check.ts'
 import { pause } from '../fs/sleep.ts'
+import { type CheckOptions, check } from './check.ts'
 
 /** Delay before a changed file is checked again. Its disk may come back. */
 const RETRY_MS = 1000
 
-export type ReadBackOptions = Omit<CheckOptions, 'pieces' | 'checked'> & {
+export type ReadBackOptions = Omit<CheckOptions, 'pieces' | 'onChecked'> & {
   has(piece: number): boolean
   /** True if this process has already hashed the piece. */
   wasHashed(piece: number): boolean
@@ -123,7 +123,8 @@ export class ReadBackCheck {
     const pieces = new Set<number>()
     for (const file of completeFiles) {
       const { first, last } = files.layout.piecesOf(file)!
-      for (let piece = first; piece <= last; piece++) if (all || !this.options.wasHashed(piece)) pieces.add(piece)
+      for (let piece = first; piece <= last; piece++)
+        if (all || !this.options.wasHashed(piece)) pieces.add(piece)
     }
     const failedPieces: number[] = []
     let count = 0
@@ -131,7 +132,7 @@ export class ReadBackCheck {
     await check({
       ...this.options,
       pieces: [...pieces],
-      checked: (piece, matches) => {
+      onChecked: (piece, matches) => {
         if (!matches) failedPieces.push(piece)
         this.progress = ++count / pieces.size
       },
@@ -165,7 +166,7 @@ export class ReadBackCheck {
     } catch {
       return false
     }
-    return guard.marks[file]?.sizeBytes === BigInt(lengthBytes)
+    return guard.stamps[file]?.sizeBytes === BigInt(lengthBytes)
   }
 }
 

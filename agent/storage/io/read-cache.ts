@@ -11,8 +11,8 @@ const RUN_CHUNKS = 16
 export type ReadCacheBackend = {
   pieceBytes(piece: number): number
   read(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
-  loaded(piece: number): void
-  unreadable(piece: number, error: Error): void
+  onLoaded(piece: number): void
+  onUnreadable(piece: number, error: Error): void
 }
 
 export class ReadCache implements ChunkOwner {
@@ -126,7 +126,7 @@ export class ReadCache implements ChunkOwner {
       this.requested.delete(key)
     }
     if (run.length > 0) void this.read(first, run)
-    for (const piece of cachedPieces) this.backend.loaded(piece)
+    for (const piece of cachedPieces) this.backend.onLoaded(piece)
   }
 
   private async read(first: number, chunks: readonly number[]): Promise<void> {
@@ -150,8 +150,8 @@ export class ReadCache implements ChunkOwner {
       else this.memory.drop(chunk)
       this.memory.release(chunk)
     }
-    if (error === null) this.backend.loaded(piece)
-    else this.backend.unreadable(piece, error)
+    if (error === null) this.backend.onLoaded(piece)
+    else this.backend.onUnreadable(piece, error)
   }
 
   private pieceOf(key: number): number {

@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { Random } from '@skep/testing/sim/random.ts'
-import { type Resume, readResume, writeResume } from './resume.ts'
 import { CONTENTS } from '../sim/restarts.ts'
+import { type Resume, readResume, writeResume } from './resume.ts'
 
-const mark = { sizeBytes: 5n, mtimeNs: 2n ** 62n, ctimeNs: 7n, inode: 2n ** 63n, links: 1n }
+const stamp = { sizeBytes: 5n, mtimeNs: 2n ** 62n, ctimeNs: 7n, inode: 2n ** 63n, links: 1n }
 const STATE: Resume = {
   have: Uint8Array.of(0xff, 0, 0b0010_0000),
   partial: new Map([[9, Uint8Array.of(0b1010_0000)]]),
-  marks: [mark, null, { ...mark, inode: 1n, links: 1n }, null],
+  stamps: [stamp, null, { ...stamp, inode: 1n, links: 1n }, null],
   skipped: new Set([1]),
   names: new Map([[2, 'torrent/in/zwölf']]),
   unverified: new Set([0]),

@@ -18,7 +18,7 @@ export type Resume = {
   /** For each partial piece, a bitfield of its blocks on disk, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
   /** One for each file and one for the parts file. Null if the file was missing or must be hashed. */
-  readonly marks: readonly (FileStamp | null)[]
+  readonly stamps: readonly (FileStamp | null)[]
   /** Skipped files. Their bytes in pieces shared with wanted files are stored in the parts file. */
   readonly skipped: ReadonlySet<number>
   /** Paths of renamed files, as versions up to 0.4.0 stored them. The ledger has replaced this field. */
@@ -32,7 +32,7 @@ export type Resume = {
 const MAGIC = Buffer.from('skepres1')
 const HEAD_BYTES = MAGIC.length + 4
 /** Size, mtime, ctime and inode as big-endian 64-bit integers. All zeros stand for null. */
-const MARK_BYTES = 32
+const STAMP_BYTES = 32
 /** The hard link count of each file is stored in one byte. */
 const MAX_LINKS = 255
 const BLOCK_BYTES = 16 * 1024
@@ -40,14 +40,17 @@ const BLOCK_BYTES = 16 * 1024
 const ESCAPING_PATH = /^[/\\]|(^|[/\\])\.\.([/\\]|$)/
 const LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
-/** Encodes resume data. The stored keys `aside` and `unproven` hold `skipped` and `unverified`. */
+/**
+ * Encodes resume data. The stored keys `marks`, `aside` and `unproven` hold `stamps`, `skipped` and
+ * `unverified`.
+ */
 export function writeResume(contents: Contents, state: Resume): Uint8Array {
   const body = encode({
     torrent: identity(contents),
     have: state.have,
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
-    marks: marksToBytes(state.marks),
-    links: Uint8Array.from(state.marks, (mark) => Math.min(MAX_LINKS, Number(mark?.links ?? 1))),
+    marks: stampsToBytes(state.stamps),
+    links: Uint8Array.from(state.stamps, (stamp) => Math.min(MAX_LINKS, Number(stamp?.links ?? 1))),
     aside: [...state.skipped],
     names: [...state.names].map(([file, path]): Encodable => [file, path]),
     unproven: [...state.unverified],
@@ -72,10 +75,11 @@ export function readResume(contents: Contents, bytes: Uint8Array): Resume | null
 }
 
 function read(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume | null {
-  const [torrent, have, marks] = ['torrent', 'have', 'marks'].map((key) => state.get(key))
+  const [torrent, have, stamps] = ['torrent', 'have', 'marks'].map((key) => state.get(key))
   if (!(torrent instanceof Uint8Array) || !identity(contents).equals(torrent)) return null
   if (!(have instanceof Uint8Array) || !isValidBitfield(have, contents.piecesCount)) return null
-  if (!(marks instanceof Uint8Array) || marks.length !== (contents.files.length + 1) * MARK_BYTES) return null
+  if (!(stamps instanceof Uint8Array) || stamps.length !== (contents.files.length + 1) * STAMP_BYTES)
+    return null
   const filesCount = contents.files.length
   const partial = pairs(state.get('partial'), contents.piecesCount, (piece, blocks) => {
     const count = Math.ceil(pieceBytes(contents, piece) / BLOCK_BYTES)
@@ -93,7 +97,7 @@ function read(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume |
   return {
     have: Uint8Array.from(have),
     partial,
-    marks: marksOf(marks, state.get('links')),
+    stamps: stampsOf(stamps, state.get('links')),
     skipped,
     names,
     unverified,
@@ -146,21 +150,21 @@ function json(text: Bencode | undefined): unknown {
   }
 }
 
-function marksToBytes(marks: readonly (FileStamp | null)[]): Uint8Array {
-  const bytes = Buffer.alloc(marks.length * MARK_BYTES)
-  for (const [i, mark] of marks.entries())
-    if (mark !== null)
-      [mark.sizeBytes, mark.mtimeNs, mark.ctimeNs, mark.inode].forEach((word, j) => {
-        bytes.writeBigUInt64BE(BigInt.asUintN(64, word), i * MARK_BYTES + j * 8)
+function stampsToBytes(stamps: readonly (FileStamp | null)[]): Uint8Array {
+  const bytes = Buffer.alloc(stamps.length * STAMP_BYTES)
+  for (const [i, stamp] of stamps.entries())
+    if (stamp !== null)
+      [stamp.sizeBytes, stamp.mtimeNs, stamp.ctimeNs, stamp.inode].forEach((word, j) => {
+        bytes.writeBigUInt64BE(BigInt.asUintN(64, word), i * STAMP_BYTES + j * 8)
       })
   return bytes
 }
 
-function marksOf(bytes: Uint8Array, linkCounts: Bencode | undefined): (FileStamp | null)[] {
+function stampsOf(bytes: Uint8Array, linkCounts: Bencode | undefined): (FileStamp | null)[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
-  return Array.from({ length: bytes.length / MARK_BYTES }, (_, i) => {
+  return Array.from({ length: bytes.length / STAMP_BYTES }, (_, i) => {
     const [sizeBytes, mtimeNs, ctimeNs, inode] = [0, 8, 16, 24].map((at) =>
-      view.getBigUint64(i * MARK_BYTES + at),
+      view.getBigUint64(i * STAMP_BYTES + at),
     ) as [bigint, bigint, bigint, bigint]
     const links = BigInt((linkCounts instanceof Uint8Array && linkCounts[i]) || 1)
     return ctimeNs === 0n ? null : { sizeBytes, mtimeNs, ctimeNs, inode, links }

@@ -2,12 +2,12 @@
 
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { type FileState, hasId, sameSizeAndTime } from '../fs/file-state.ts'
-import type { Folder } from '../io/file-set.ts'
 import type { FileRange } from '../fs/layout.ts'
-import type { Resume } from '../io/resume.ts'
-import type { Evidence } from './decide.ts'
 import { DataUnavailableError } from '../guard/errors.ts'
 import { isWritable } from '../guard/ledger.ts'
+import type { Folder } from '../io/file-set.ts'
+import type { Resume } from '../io/resume.ts'
+import type { Evidence } from './decide.ts'
 
 /** An interrupted write ends at a multiple of this within the file, or at a block boundary. */
 const PAGE_BYTES = 4096
@@ -99,7 +99,7 @@ export class EvidenceReader {
 
   private isTouched(file: number): boolean {
     const { files, saved, states } = this.pieces
-    return !files.skipped.has(file) && !sameSizeAndTime(saved?.marks[file] ?? null, states[file]!)
+    return !files.skipped.has(file) && !sameSizeAndTime(saved?.stamps[file] ?? null, states[file]!)
   }
 
   private fileRangesOf(piece: number): FileRange[] {
@@ -133,9 +133,10 @@ export class EvidenceReader {
     const { ledger } = this.pieces.files.guard
     const path = ledger.pathOf(file)
     if (syscall !== undefined && ledger.files[file]!.role !== 'none')
-      throw new DataUnavailableError(`cannot check the files: ${message}. Check its permissions and its disk`, [
-        path,
-      ])
+      throw new DataUnavailableError(
+        `cannot check the files: ${message}. Check its permissions and its disk`,
+        [path],
+      )
     bytes.fill(1)
   }
 

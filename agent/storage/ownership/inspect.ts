@@ -46,7 +46,7 @@ export type InspectOptions = {
    */
   readonly hashedSinceMs?: number | null
   /** Selects the files that need a decision. The other existing files count as `adopted`. */
-  readonly only?: (file: number) => boolean
+  readonly needsDecision?: (file: number) => boolean
 }
 
 /** `missing`: the file held verified data and is gone. `absent`: there is no file, and nothing was lost. */
@@ -80,7 +80,7 @@ export async function inspect(data: TorrentData, options: InspectOptions = {}): 
     registry: disk.registry,
     handles: disk.handles,
     rootId,
-    marks: states,
+    stamps: states,
   })
   const folder = new Folder(layout, disk, guard, saved?.skipped)
   try {
@@ -101,7 +101,7 @@ export async function inspect(data: TorrentData, options: InspectOptions = {}): 
       if (now === null) return !isUnused(file) && heldData(data, file) ? 'missing' : 'absent'
       if (file === ledger.partsFile) return 'created'
       const known = facts.get(file)!
-      if (options.only?.(file) === false || isUntouchedAdoption(known, options)) return 'adopted'
+      if (options.needsDecision?.(file) === false || isUntouchedAdoption(known, options)) return 'adopted'
       return decide({ ...known, related: verified.size > 0 })
     })
     return { states, verdicts, verified, have, hashed, partial }
@@ -125,7 +125,7 @@ export async function recordVerdicts(
       const now = states[file]!
       const mayBeTorn = (): boolean =>
         record.role === 'legacy' ||
-        (!isUnchanged(saved?.marks[file] ?? null, now) &&
+        (!isUnchanged(saved?.stamps[file] ?? null, now) &&
           disk.registry.coWriter(ledger, file, now) !== undefined)
       if (isWritable(verdict) && mayBeTorn()) ledger.update(file, { dirty: true })
       if (record.role === 'legacy' && verdict === 'created')
@@ -159,7 +159,7 @@ function isUntouchedAdoption(
 function ownsPartsFile({ ledger, saved }: TorrentData, now: FileState): boolean {
   const { role, id } = ledger.files[ledger.partsFile]!
   if (now.symlink || role === 'none') return false
-  return role === 'legacy' || hasId(now, id) || now.mtimeNs === saved?.marks[ledger.partsFile]?.mtimeNs
+  return role === 'legacy' || hasId(now, id) || now.mtimeNs === saved?.stamps[ledger.partsFile]?.mtimeNs
 }
 
 /** True if the torrent cannot simply create the file again. */
@@ -176,9 +176,9 @@ async function hashChanged(
   { layout, disk, verifier, saved, signal, progress }: TorrentData,
   files: Folder,
   states: readonly (FileState | null)[],
-  { recheck, hashedSinceMs = null, only }: InspectOptions,
+  { recheck, hashedSinceMs = null, needsDecision }: InspectOptions,
 ): Promise<Pick<Inspection, 'have' | 'hashed' | 'partial'> & { readonly failed: Map<number, string> }> {
-  const trusted = recheck && saved !== null ? { ...saved, marks: states.map(() => null) } : saved
+  const trusted = recheck && saved !== null ? { ...saved, stamps: states.map(() => null) } : saved
   const { have, partial, toHash } = checkResume(layout, trusted, states)
   const hashed = new Uint8Array(bytesOfBits(layout.contents.piecesCount))
   const failed = new Map<number, string>()
@@ -189,7 +189,8 @@ async function hashChanged(
     for (const piece of toHash) setBit(have, piece)
     return { have, hashed, partial, failed }
   }
-  const pieces = only === undefined ? toHash : toHash.filter((piece) => layout.filesOf(piece).some(only))
+  const pieces =
+    needsDecision === undefined ? toHash : toHash.filter((piece) => layout.filesOf(piece).some(needsDecision))
   let count = 0
   const onHash = (piece: number, hash: Uint8Array | null): void => {
     if (verifier.matches(piece, hash)) {
@@ -199,7 +200,14 @@ async function hashChanged(
     } else if (hash !== null) failed.set(piece, hash.toBase64())
     progress(++count, pieces.length)
   }
-  await hashPieces({ files, pool: disk.hashPool, pieces, hashes: verifier.hashes, signal, hashed: onHash })
+  await hashPieces({
+    files,
+    pool: disk.hashPool,
+    pieces,
+    hashKind: verifier.hashKind,
+    signal,
+    onHashed: onHash,
+  })
   signal.throwIfAborted()
   return { have, hashed, partial, failed }
 }
@@ -218,13 +226,13 @@ async function gatherFacts(
   for (const [file, { lengthBytes }] of layout.contents.files.entries()) {
     const now = states[file]!
     if (now === null) continue
-    const mark = saved?.marks[file] ?? null
+    const stamp = saved?.stamps[file] ?? null
     const summary = await reader.evidenceFor(file, false)
     const record = ledger.files[file]!
-    const known = { record, lengthBytes, saved: mark, now, evidence: summary }
+    const known = { record, lengthBytes, saved: stamp, now, evidence: summary }
     const isSettled =
-      (isWritable(record.role) && isUnchanged(mark, now)) || isUntouchedAdoption(known, options)
-    const read = !isSettled && record.role !== 'published' && options.only?.(file) !== false
+      (isWritable(record.role) && isUnchanged(stamp, now)) || isUntouchedAdoption(known, options)
+    const read = !isSettled && record.role !== 'published' && options.needsDecision?.(file) !== false
     const evidence = read && summary.incomplete ? await reader.evidenceFor(file, true) : summary
     facts.set(file, {
       ...known,
@@ -274,7 +282,7 @@ function effectiveRecord(
   if (isWritable(record.role) && isUnchanged(ledger.inherited.get(file) ?? null, now))
     return { ...record, dirty: true }
   const joinsWriters = isWritable(record.role) || (evidence.incomplete && record.role !== 'published')
-  const mayHaveCoWriter = joinsWriters && !isUnchanged(data.saved?.marks[file] ?? null, now)
+  const mayHaveCoWriter = joinsWriters && !isUnchanged(data.saved?.stamps[file] ?? null, now)
   const coWriter = mayHaveCoWriter ? disk.registry.coWriter(ledger, file, now) : undefined
   return coWriter === undefined ? record : { ...coWriter.files[file]!, dirty: true }
 }

@@ -138,28 +138,28 @@ async function relocate(
     if (action === 'move' || action === 'duplicate') ledger.update(file, { transfer: target })
   await recordVerdicts(data, inspection)
   const saved = await forgetLostPieces(data, inspection)
-  const marks = [...(saved?.marks ?? [])]
+  const stamps = [...(saved?.stamps ?? [])]
   const unverified = new Set(saved?.unverified)
   const mover = new Mover(data, inspection, steps)
   try {
     for (const step of steps) {
       const { file, action } = step
-      const known = hasSavedPieces(data, saved, inspection, file) ? inspection.states[file] : marks[file]
+      const known = hasSavedPieces(data, saved, inspection, file) ? inspection.states[file] : stamps[file]
       const isTrusted = action !== 'detach' && isUnchanged(known ?? null, await fileAt(ledger.pathOf(file)))
       const copied = await mover.perform(step)
-      if (isTrusted) marks[file] = await fileAt(ledger.pathOf(file))
+      if (isTrusted) stamps[file] = await fileAt(ledger.pathOf(file))
       if (copied && isComplete(data, inspection, file)) unverified.add(file)
     }
     await mover.finish()
   } finally {
     await recoverTransfers(ledger)
     await ledger.commit()
-    if (saved !== null) await data.save({ ...withVerifiedPieces(saved, inspection), marks, unverified })
+    if (saved !== null) await data.save({ ...withVerifiedPieces(saved, inspection), stamps, unverified })
   }
   return mover.kept
 }
 
-/** True if the file still has all of its saved pieces, so that its inspected state can become its mark. */
+/** True if the file still has all of its saved pieces, so that its inspected state can become its stamp. */
 function hasSavedPieces(
   { layout, ledger }: TorrentData,
   saved: Resume | null,

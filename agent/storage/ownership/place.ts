@@ -19,15 +19,15 @@ import { nameRulesAt } from '../fs/name-rules.ts'
 import { namesOf, numbered, originalPaths } from '../fs/names.ts'
 import { DataUnavailableError } from '../guard/errors.ts'
 import { openChecked } from '../guard/guard.ts'
-import { type Inspection, type InspectOptions, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
 import { isWritable, type Location } from '../guard/ledger.ts'
 import { Paths } from '../guard/paths.ts'
 import { topOf } from '../guard/registry.ts'
 import { copyFile, type Range, recoverTransfers } from '../guard/transfer.ts'
+import { type Inspection, type InspectOptions, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
 
 const MAX_WATCHED_FILES = 16
 
-export type PlaceOptions = Omit<InspectOptions, 'only'> & {
+export type PlaceOptions = Omit<InspectOptions, 'needsDecision'> & {
   /** The torrent was made from its files, so they are never written. */
   readonly published?: boolean
   /** Paths below the download directory, by file index, that replace the torrent's own names. */
@@ -39,7 +39,8 @@ export type PlaceOptions = Omit<InspectOptions, 'only'> & {
 }
 
 /**
- * Returns an inspection in which every file can be used. Throws `DataUnavailableError`, or a file system error.
+ * Returns an inspection in which every file can be used. Throws `DataUnavailableError`, or a file system
+ * error.
  */
 export async function placeFiles(
   data: TorrentData,
@@ -181,7 +182,9 @@ function requireData(
       watched.map((file) => states[file]!),
     )
   }
-  const missing = filesWithVerdict('missing').filter((file) => published || (!recheck && isWanted?.(file) !== false))
+  const missing = filesWithVerdict('missing').filter(
+    (file) => published || (!recheck && isWanted?.(file) !== false),
+  )
   if (missing.length > 0) {
     const remedy = published ? '' : ', or verify the torrent to download them again'
     throw unavailable(
@@ -191,8 +194,8 @@ function requireData(
   }
   // An unchanged file can fail because it shares a piece with the one that was edited.
   const failing = filesWithVerdict('changed')
-  const edited = failing.filter((file) => !sameSizeAndTime(saved?.marks[file] ?? null, states[file]!))
-  const touched = failing.filter((file) => !isUnchanged(saved?.marks[file] ?? null, states[file]!))
+  const edited = failing.filter((file) => !sameSizeAndTime(saved?.stamps[file] ?? null, states[file]!))
+  const touched = failing.filter((file) => !isUnchanged(saved?.stamps[file] ?? null, states[file]!))
   const changed = [edited, touched].find((files) => files.length > 0) ?? failing
   if (changed.length > 0)
     throw unavailable(
@@ -215,11 +218,11 @@ export async function forgetLostPieces(
     ...saved,
     have: Uint8Array.from(saved.have),
     partial: new Map(saved.partial),
-    marks: [...saved.marks],
+    stamps: [...saved.stamps],
   }
   for (const [file, verdict] of verdicts.entries()) {
     if (verdict !== 'conflict') continue
-    state.marks[file] = null
+    state.stamps[file] = null
     const { first, last } = layout.piecesOf(file) ?? { first: 0, last: -1 }
     for (let piece = first; piece <= last; piece++) {
       if (!hasBit(have, piece)) state.have[piece >> 3]! &= ~(0x80 >> (piece & 7))

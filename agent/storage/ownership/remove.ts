@@ -3,12 +3,12 @@
 import { unlink } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { directoryId, fileAt, isUnchanged } from '../fs/file-state.ts'
-import { inspect, type TorrentData } from './inspect.ts'
 import type { Ledger, Location } from '../guard/ledger.ts'
 import { deletePartsFile, Paths } from '../guard/paths.ts'
-import { defaultPaths, type PlaceOptions } from './place.ts'
-import { findUsers, transferOwnership, isTorrentData, type KeptFile } from './release.ts'
 import { recoverTransfers } from '../guard/transfer.ts'
+import { inspect, type TorrentData } from './inspect.ts'
+import { defaultPaths, type PlaceOptions } from './place.ts'
+import { findUsers, isTorrentData, type KeptFile, transferOwnership } from './release.ts'
 
 export type Deletion = {
   readonly deleted: number
@@ -37,7 +37,7 @@ export async function deleteFiles(
     const { role } = ledger.files[file]!
     return ledger.placed && (options.adopted || role === 'created' || role === 'legacy' || role === 'none')
   }
-  const inspection = await inspect(data, { only: mayDelete })
+  const inspection = await inspect(data, { needsDecision: mayDelete })
   const users = await findUsers(data, inspection)
   const paths = new Paths(ledger, disk.registry)
   const kept = ledger.placed ? await unreachableRoots(ledger) : []

@@ -1,5 +1,5 @@
-// The interface between the torrent state machine (`agent/torrent/step.ts`: state and event in, effects out) and the I/O
-// layer, which owns sockets, files and the clock.
+// The interface between the torrent state machine (`agent/torrent/step.ts`: state and event in, effects out)
+// and the I/O layer, which owns sockets, files and the clock.
 //
 // `step` never retains an event, so callers may reuse event objects. Effects return nothing: the I/O layer
 // performs them asynchronously and reports the outcome as another event.
@@ -50,7 +50,7 @@ export type TorrentEvent =
   /** A web seed cannot deliver this piece. `have` reverses it. */
   | { kind: 'dont-have'; peer: PeerNumber; piece: number }
   /** The bitfield as received, high bit first (BEP 3). The state machine validates it. */
-  | { kind: 'bitfield'; peer: PeerNumber; bits: Uint8Array }
+  | { kind: 'bitfield'; peer: PeerNumber; bitfield: Uint8Array }
   | { kind: 'have-all' | 'have-none'; peer: PeerNumber }
   | { kind: 'suggest' | 'allowed-fast'; peer: PeerNumber; piece: number }
   /** The peer requests a block, cancels its request, or rejects one of ours (BEP 3, 6). */
@@ -70,8 +70,8 @@ export type TorrentEvent =
   /** A block failed its own Merkle hash (BEP 52), which identifies the sender with certainty. */
   | { kind: 'bad-block'; peer: PeerNumber; piece: number; begin: number }
   /**
-   * The correct block hashes of a failed piece, in the format of `hashes` in `verified`. It may cover only the
-   * first blocks.
+   * The correct block hashes of a failed piece, in the format of `hashes` in `verified`. It may cover only
+   * the first blocks.
    */
   | { kind: 'block-hashes'; piece: number; hashes: Uint8Array }
   /** The peer sent hashes (BEP 52) that do not match the file's Merkle root. */
@@ -132,7 +132,9 @@ export type Effects = {
   notInterested(peer: PeerNumber): void
   /** Sends the first message after the handshake: bitfield, have-all or have-none. */
   sendBitfield(peer: PeerNumber): void
-  /** Sends `have`. `urgent` is true if the peer lacks the piece. Otherwise it can wait for the next message. */
+  /**
+   * Sends `have`. `urgent` is true if the peer lacks the piece. Otherwise it can wait for the next message.
+   */
   have(peer: PeerNumber, piece: number, urgent: boolean): void
   request(peer: PeerNumber, piece: number, begin: number, length: number): void
   cancel(peer: PeerNumber, piece: number, begin: number, length: number): void
@@ -156,5 +158,5 @@ export type Effects = {
   connect(candidate: Candidate): void
   disconnect(peer: PeerNumber, reason: string): void
   /** Called when all wanted pieces have been written. */
-  complete(): void
+  onComplete(): void
 }

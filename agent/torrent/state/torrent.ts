@@ -1,5 +1,5 @@
-// The state of one torrent: its pieces, peers and transfers. `agent/torrent/step.ts` modifies it, and the I/O layer only
-// reads it. Time and randomness are injected.
+// The state of one torrent: its pieces, peers and transfers. `agent/torrent/step.ts` modifies it, and the I/O
+// layer only reads it. Time and randomness are injected.
 
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { bytesOfBits, countBits, hasBit } from './bitfield.ts'
@@ -63,7 +63,9 @@ export class Torrent {
   /** True if all wanted pieces are complete. */
   complete: boolean
 
-  /** State for suggesting pieces while seeding (agent/torrent/initial-seeding.ts), or null until first needed. */
+  /**
+   * State for suggesting pieces while seeding (agent/torrent/initial-seeding.ts), or null until first needed.
+   */
   initialSeeding: Spread | null = null
 
   /** Payload bytes downloaded, wasted and uploaded. */
@@ -162,7 +164,7 @@ export type HashFailure = {
 export type Spread = {
   /** Bitfield of the pieces that have been uploaded or seen at another peer. */
   readonly distributed: Uint8Array
-  left: number
+  remaining: number
   /** Scan cursor, shared so that different peers get different suggestions. */
   next: number
 }

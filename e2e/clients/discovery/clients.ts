@@ -39,7 +39,7 @@ const PAIRS: readonly (readonly [string, Route, string, Route])[] = [
 /** Number of hosts needed by all pairs. */
 export const PAIR_HOSTS = 2 * PAIRS.length
 
-export type LanPair = { readonly name: string; play(): Promise<void> }
+export type LanPair = { readonly name: string; run(): Promise<void> }
 
 /** Returns the pairs whose clients are installed. `hosts` must have `PAIR_HOSTS` entries. */
 export function planLanPairs(
@@ -52,16 +52,16 @@ export function planLanPairs(
   return PAIRS.flatMap(([from, fromRoute, to, toRoute], i) => {
     const [seeder, leecher] = [known(from), known(to)]
     if (seeder === undefined || leecher === undefined) return []
-    const play = (): Promise<void> =>
+    const run = (): Promise<void> =>
       runPair(lan, join(folder, `pair-${i}`), i, [
-        { client: seeder, way: fromRoute, host: hosts[2 * i]! },
-        { client: leecher, way: toRoute, host: hosts[2 * i + 1]! },
+        { client: seeder, route: fromRoute, host: hosts[2 * i]! },
+        { client: leecher, route: toRoute, host: hosts[2 * i + 1]! },
       ])
-    return [{ name: `${from} (${fromRoute}) -> ${to} (${toRoute})`, play }]
+    return [{ name: `${from} (${fromRoute}) -> ${to} (${toRoute})`, run }]
   })
 }
 
-type Side = { readonly client: Client; readonly way: Route; readonly host: Host }
+type Side = { readonly client: Client; readonly route: Route; readonly host: Host }
 
 async function runPair(
   lan: LanCluster,
@@ -75,13 +75,13 @@ async function runPair(
   const content = await makeContent(join(from, name), name, BYTES, 2000 + number)
   const programs: Program[] = []
   const start = async (side: Side, seeding: boolean): Promise<Program> => {
-    const { client, way, host } = side
+    const { client, route, host } = side
     const home = join(folder, seeding ? 'seeder' : 'leecher')
     const torrent = `${home}.torrent`
-    writeTorrent(torrent, content, [URLS[way]])
-    if (way === 'listen') programs.push(await startListening(host, `${home}-listen.log`))
+    writeTorrent(torrent, content, [URLS[route]])
+    if (route === 'listen') programs.push(await startListening(host, `${home}-listen.log`))
     const task = { host, torrent, content: seeding ? from : to, home, port: PORT, seeding }
-    const command = [...host.enter, ...commandOf(client, way, task)]
+    const command = [...host.enter, ...commandOf(client, route, task)]
     const program = startProgram(command, {
       log: `${home}.log`,
       env: { ...process.env, HOME: home, TERM: 'xterm' },
@@ -90,14 +90,14 @@ async function runPair(
     return program
   }
   try {
-    if (seeder.way === 'bep14') await publish(lan, content)
+    if (seeder.route === 'bep14') await publish(lan, content)
     const first = await start(seeder, true)
     const { address4 } = lan.replicas[0]!.host
     await until(`${seeder.client.name} has announced to the cluster`, SEED_MS, async () => {
       if (first.ended() !== undefined) throw new Error(`${seeder.client.name} exited: ${first.ended()}`)
       const counts = await scrape(address4, 6969, content.infoHash)
       // BEP 14 does not carry completion state, so such a seeder is counted as a leecher.
-      const count = seeder.way === 'bep14' ? counts?.leechers : counts?.seeders
+      const count = seeder.route === 'bep14' ? counts?.leechers : counts?.seeders
       return count !== undefined && count > 0
     })
     await start(leecher, false)

@@ -31,7 +31,7 @@ export type LanReplica = {
 
 /** Returns the command line that runs `skep` on a host. */
 export const skep = (host: Host, ...args: readonly string[]): string[] =>
-  skepCommand(args, { before: host.enter })
+  skepCommand(args, { commandPrefix: host.enter })
 
 /** Starts `skep multicast --listen`, which gives clients on the host a local tracker address. */
 export async function startListening(
@@ -83,8 +83,8 @@ export function startLanCluster(
       udpPort: UDP_PORT,
       httpPort: HTTP_PORT,
       hosts: ['0.0.0.0', '::'],
-      before: host.enter,
-      more: [
+      commandPrefix: host.enter,
+      extraFlags: [
         ...['--name', name, '--network-key-file', keyFile, '--control-port', '8169', '--memory', '64MiB'],
         ...['--udp-workers', '1', '--replica-host', host.address4, '--replica-port', String(REPLICA_PORT)],
         ...['--replica-address', `${host.address4}:${REPLICA_PORT}`],

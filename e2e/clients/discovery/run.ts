@@ -20,7 +20,7 @@ type Outcome = { readonly name: string; readonly failure: string | undefined }
 export type LanTestOptions = {
   readonly clients: readonly Client[]
   readonly only: string | undefined
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
   /** Must have `LAN_HOSTS` entries. */
   readonly hosts: readonly Host[]
   readonly folder: string
@@ -28,7 +28,13 @@ export type LanTestOptions = {
 
 export const LAN_HOSTS = REPLICAS + 2 + PAIR_HOSTS
 
-export async function runLanTests({ clients, only, say, hosts, folder }: LanTestOptions): Promise<Outcome[]> {
+export async function runLanTests({
+  clients,
+  only,
+  print,
+  hosts,
+  folder,
+}: LanTestOptions): Promise<Outcome[]> {
   mkdirSync(folder)
   const startMs = performance.now()
   // Use short intervals, so that the first client to announce soon learns of the others.
@@ -37,22 +43,22 @@ export async function runLanTests({ clients, only, say, hosts, folder }: LanTest
   const avahiHost = hosts[REPLICAS]!
   const others = hosts.slice(REPLICAS + 2)
   const parts = planLanPairs(lan, clients, others, folder)
-  parts.push({ name: 'loopback proxy for clients', play: () => testListenMode(hosts[REPLICAS + 1]!, folder) })
-  if (hasAvahi()) parts.push({ name: 'avahi', play: () => testDnsSd(lan, avahiHost, folder) })
+  parts.push({ name: 'loopback proxy for clients', run: () => testListenMode(hosts[REPLICAS + 1]!, folder) })
+  if (hasAvahi()) parts.push({ name: 'avahi', run: () => testDnsSd(lan, avahiHost, folder) })
   else missing('avahi', 'the DNS-SD test needs avahi-daemon, avahi-utils and dbus')
   try {
     await lan.ready()
     return await Promise.all(
       parts
-        .map(({ name, play }) => ({ name: PREFIX + name, play }))
+        .map(({ name, run }) => ({ name: PREFIX + name, run }))
         .filter(({ name }) => name.includes(only ?? ''))
-        .map(async ({ name, play }) => {
-          const failure = await play().then(
+        .map(async ({ name, run }) => {
+          const failure = await run().then(
             () => undefined,
             (error: Error) => error.stack,
           )
           const seconds = ((performance.now() - startMs) / 1000).toFixed(1)
-          if (failure === undefined) say(`ok      ${name} (after ${seconds} s)`)
+          if (failure === undefined) print(`ok      ${name} (after ${seconds} s)`)
           return { name, failure }
         }),
     )

@@ -10,7 +10,7 @@ export type ClientInstance = {
   readonly home: string
   readonly port: number
   /** Port of the client's control API. */
-  readonly askPort: number
+  readonly apiPort: number
 }
 
 /** A client's announce status for a torrent's only tracker. */
@@ -30,7 +30,7 @@ export type ClientDriver = {
    * Returns the announce status, or undefined if none is available yet. Rejects while the client's API is
    * unreachable.
    */
-  told?(instance: ClientInstance, hash: string): Promise<AnnounceStatus | undefined>
+  announceStatus?(instance: ClientInstance, hash: string): Promise<AnnounceStatus | undefined>
   /** Forces a re-announce, as a user would. */
-  again?(instance: ClientInstance, hash: string): Promise<void>
+  reannounce?(instance: ClientInstance, hash: string): Promise<void>
 }

@@ -5,17 +5,17 @@ import { join } from 'node:path'
 import type { ClientDriver, ClientInstance } from './driver.ts'
 import { LIBTORRENT } from './programs.ts'
 
-const request = async ({ host, askPort }: ClientInstance, path: string): Promise<unknown> =>
-  (await fetch(`http://${host.address4}:${askPort}${path}`)).json()
+const request = async ({ host, apiPort }: ClientInstance, path: string): Promise<unknown> =>
+  (await fetch(`http://${host.address4}:${apiPort}${path}`)).json()
 
 export const libtorrent: ClientDriver = {
   name: 'libtorrent',
-  command: ({ host, torrents, content, port, askPort }) => [
+  command: ({ host, torrents, content, port, apiPort }) => [
     ...['env', `PYTHONPATH=${process.env[LIBTORRENT] ?? ''}`, 'python3', '-u'],
     ...[join(import.meta.dirname, 'libtorrent-client.py'), content, `${host.address4}:${port}`],
-    ...[`${host.address4}:${askPort}`, ...torrents],
+    ...[`${host.address4}:${apiPort}`, ...torrents],
   ],
-  async told(instance, hash) {
+  async announceStatus(instance, hash) {
     const { fails, next, text } = (await request(instance, `/told/${hash}`)) as {
       fails: number
       next: number | null
@@ -24,7 +24,7 @@ export const libtorrent: ClientDriver = {
     if (next === null) return undefined
     return { failed: fails > 0, nextSeconds: next, text }
   },
-  async again(instance, hash) {
+  async reannounce(instance, hash) {
     await request(instance, `/again/${hash}`)
   },
 }

@@ -42,7 +42,7 @@ export const pairName = (run: Run): string =>
 export function planPairs(clients: readonly Client[], hosts: boolean): Run[] {
   const runs: Run[] = []
   const ring = (transport: Transport, bytes: number, able: readonly Client[], local: boolean): void => {
-    const downloaders = able.filter((client) => client.deaf?.[transport] === undefined)
+    const downloaders = able.filter((client) => client.ignoresPeersOver?.[transport] === undefined)
     for (const seeder of able) {
       const next = (downloaders.indexOf(seeder) + 1) % downloaders.length
       runs.push({ seeder, leecher: downloaders[next]!, transport, bytes, local })
@@ -54,14 +54,14 @@ export function planPairs(clients: readonly Client[], hosts: boolean): Run[] {
     ring(
       transport,
       SMALL_BYTES,
-      anywhere.filter((client) => client.lacks[transport] === undefined),
+      anywhere.filter((client) => client.unsupportedTransports[transport] === undefined),
       !hosts,
     )
   // Also test loopback when namespaces are available, because users try a tracker there first.
   const loopbackClients = clients.filter((client) => !client.needsHost)
   if (hosts)
     for (const transport of ['udp4', 'http6', 'udp6'] as const) {
-      const able = loopbackClients.filter((client) => client.lacks[transport] === undefined)
+      const able = loopbackClients.filter((client) => client.unsupportedTransports[transport] === undefined)
       if (able.length > 0)
         runs.push({
           seeder: able[0]!,
@@ -155,7 +155,16 @@ export async function startClientTracker(folder: string): Promise<Program> {
     udpPort: UDP_PORT,
     httpPort: HTTP_PORT,
     hosts: ['0.0.0.0', '::'],
-    more: ['--allow-private-ips', 'on', '--interval', '30s', '--interval-max', '60s', '--interval-min', '5s'],
+    extraFlags: [
+      '--allow-private-ips',
+      'on',
+      '--interval',
+      '30s',
+      '--interval-max',
+      '60s',
+      '--interval-min',
+      '5s',
+    ],
   })
   await trackerReady(tracker)
   return tracker.program

@@ -27,9 +27,9 @@ export type Client = {
   readonly debian?: string
   readonly program: string
   /** Transports that the client does not support, each with the reason. */
-  readonly lacks: Partial<Record<Transport, string>>
+  readonly unsupportedTransports: Partial<Record<Transport, string>>
   /** Transports over which the client announces but ignores the returned peers, each with the reason. */
-  readonly deaf?: Partial<Record<Transport, string>>
+  readonly ignoresPeersOver?: Partial<Record<Transport, string>>
   /** True if the client ignores trackers on 127.0.0.0/8 and therefore needs its own network namespace. */
   readonly needsHost: boolean
   command(task: Task): readonly string[]
@@ -39,7 +39,7 @@ const aria2: Client = {
   name: 'aria2',
   debian: 'aria2',
   program: 'aria2c',
-  lacks: { udp6: 'its UDP tracker client was never seen to use IPv6' },
+  unsupportedTransports: { udp6: 'its UDP tracker client was never seen to use IPv6' },
   needsHost: false,
   // aria2 supports UDP trackers only with the DHT enabled. The DHT stays silent, because it has no bootstrap
   // node and the torrent is private.
@@ -70,8 +70,8 @@ const transmission: Client = {
   program: 'transmission-cli',
   // It uses UDP over IPv6 only for a host name without an IPv4 address, and from a source address in
   // 2000::/3.
-  lacks: {},
-  deaf: { udp6: 'version 3.00 ignores IPv6 peers in UDP responses (findings/)' },
+  unsupportedTransports: {},
+  ignoresPeersOver: { udp6: 'version 3.00 ignores IPv6 peers in UDP responses (findings/)' },
   needsHost: true,
   command: ({ torrent, content, home, port }) => {
     mkdirSync(home, { recursive: true })
@@ -94,7 +94,7 @@ const qbittorrent: Client = {
   name: 'qbittorrent',
   debian: 'qbittorrent-nox',
   program: 'qbittorrent-nox',
-  lacks: {},
+  unsupportedTransports: {},
   needsHost: false,
   command: ({ torrent, content, home, port }) => {
     const folder = join(home, 'qBittorrent', 'config')
@@ -123,8 +123,8 @@ const rtorrent: Client = {
   name: 'rtorrent',
   debian: 'rtorrent',
   program: 'rtorrent',
-  lacks: {},
-  deaf: { udp6: 'version 0.9.8 was never seen to use IPv6 peers from a UDP response' },
+  unsupportedTransports: {},
+  ignoresPeersOver: { udp6: 'version 0.9.8 was never seen to use IPv6 peers from a UDP response' },
   needsHost: false,
   command: ({ torrent, content, home, port, seeding }) => {
     mkdirSync(home, { recursive: true })
@@ -153,7 +153,7 @@ export const LIBTORRENT = 'SKEP_E2E_LIBTORRENT'
 const libtorrent: Client = {
   name: 'libtorrent',
   program: 'python3',
-  lacks: {},
+  unsupportedTransports: {},
   needsHost: false,
   command: ({ host, torrent, content, port }) => [
     ...['env', `PYTHONPATH=${process.env[LIBTORRENT] ?? ''}`, 'python3', '-u'],
@@ -165,7 +165,7 @@ const libtorrent: Client = {
 export const CLIENTS: readonly Client[] = [aria2, transmission, rtorrent, qbittorrent, libtorrent]
 
 /** Returns the installed clients, and the missing ones with the reason. */
-export function detectClients(): { here: Client[]; missing: { client: Client; why: string }[] } {
+export function detectClients(): { available: Client[]; missing: { client: Client; reason: string }[] } {
   const why = (client: Client): string | undefined => {
     if (!hasProgram(client.program)) return `${client.program} is not installed`
     if (client === libtorrent && !process.env[LIBTORRENT]) return 'it could not be installed from PyPI'
@@ -173,14 +173,14 @@ export function detectClients(): { here: Client[]; missing: { client: Client; wh
   }
   const absent = CLIENTS.flatMap((client) => {
     const reason = why(client)
-    return reason === undefined ? [] : [{ client, why: reason }]
+    return reason === undefined ? [] : [{ client, reason }]
   })
-  return { here: CLIENTS.filter((client) => why(client) === undefined), missing: absent }
+  return { available: CLIENTS.filter((client) => why(client) === undefined), missing: absent }
 }
 
 /** Returns the installed clients, and reports the others as missing prerequisites. */
 export function availableClients(): Client[] {
   const detected = detectClients()
-  for (const { client, why } of detected.missing) missing(client.name, why)
-  return detected.here
+  for (const { client, reason } of detected.missing) missing(client.name, reason)
+  return detected.available
 }

@@ -24,8 +24,8 @@ const LATE_MS = 3000
 const firstPolledAt = new Map<string, number>()
 const tried = new Map<string, number>()
 
-const request = async ({ host, askPort }: ClientInstance, call: string, body?: string): Promise<Response> => {
-  const response = await fetch(`http://${host.address4}:${askPort}/api/v2/torrents/${call}`, {
+const request = async ({ host, apiPort }: ClientInstance, call: string, body?: string): Promise<Response> => {
+  const response = await fetch(`http://${host.address4}:${apiPort}/api/v2/torrents/${call}`, {
     ...(body !== undefined && { method: 'POST', body }),
     headers: { 'content-type': 'application/x-www-form-urlencoded' },
   })
@@ -35,7 +35,7 @@ const request = async ({ host, askPort }: ClientInstance, call: string, body?: s
 
 export const qbittorrent: ClientDriver = {
   name: 'qbittorrent',
-  command({ host, torrents, content, home, port, askPort }) {
+  command({ host, torrents, content, home, port, apiPort }) {
     const folder = join(home, 'qBittorrent', 'config')
     mkdirSync(folder, { recursive: true })
     const lines = [
@@ -61,10 +61,10 @@ export const qbittorrent: ClientDriver = {
       'WebUI\\AuthSubnetWhitelist=10.0.0.0/8',
     ]
     writeFileSync(join(folder, 'qBittorrent.conf'), `${lines.join('\n')}\n`)
-    const where = [`--profile=${home}`, `--save-path=${content}`, `--webui-port=${askPort}`]
+    const where = [`--profile=${home}`, `--save-path=${content}`, `--webui-port=${apiPort}`]
     return ['qbittorrent-nox', ...where, ...torrents]
   },
-  async told(instance, hash) {
+  async announceStatus(instance, hash) {
     const trackers = (await (await request(instance, `trackers?hash=${hash}`)).json()) as {
       url: string
       status: number
@@ -83,7 +83,7 @@ export const qbittorrent: ClientDriver = {
     const nextSeconds = since - firstPolledAt.get(hash)! > LATE_MS ? undefined : reannounce + passedMs / 1000
     return { failed: own.status === NOT_WORKING, nextSeconds, text: own.msg }
   },
-  async again(instance, hash) {
+  async reannounce(instance, hash) {
     await request(instance, 'reannounce', `hashes=${hash}`)
   },
 }

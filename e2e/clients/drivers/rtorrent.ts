@@ -13,7 +13,7 @@ async function call(instance: ClientInstance, method: string, ...parameters: str
   const values = parameters.map((text) => `<param><value><string>${text}</string></value></param>`)
   const body = `<?xml version="1.0"?><methodCall><methodName>${method}</methodName><params>${values.join('')}</params></methodCall>`
   const headers = `CONTENT_LENGTH\0${Buffer.byteLength(body)}\0SCGI\x001\0`
-  const socket = connect(instance.askPort, instance.host.address4)
+  const socket = connect(instance.apiPort, instance.host.address4)
   socket.setTimeout(REQUEST_TIMEOUT_MS, () => socket.destroy(new Error(`rtorrent ${method}: no response`)))
   socket.write(`${headers.length}:${headers},${body}`)
   const pieces: Buffer[] = []
@@ -26,13 +26,13 @@ async function call(instance: ClientInstance, method: string, ...parameters: str
 
 export const rtorrent: ClientDriver = {
   name: 'rtorrent',
-  command({ host, torrents, content, home, port, askPort }) {
+  command({ host, torrents, content, home, port, apiPort }) {
     mkdirSync(home, { recursive: true })
     const lines = [
       `session.path.set = ${home}`,
       `directory.default.set = ${content}`,
       `network.port_range.set = ${port}-${port}`,
-      `network.scgi.open_port = ${host.address4}:${askPort}`,
+      `network.scgi.open_port = ${host.address4}:${apiPort}`,
       'dht.mode.set = disable',
       'protocol.pex.set = no',
       'trackers.use_udp.set = yes',
@@ -42,7 +42,7 @@ export const rtorrent: ClientDriver = {
     writeFileSync(join(home, 'rtorrent.rc'), `${lines.join('\n')}\n`)
     return ['rtorrent', '-n', '-o', `import=${join(home, 'rtorrent.rc')}`]
   },
-  async told(instance, hash) {
+  async announceStatus(instance, hash) {
     const fields = ['t.failed_counter=', 't.failed_time_next=', 't.success_counter=', 't.success_time_next=']
     const [failed, failedNext, succeeded, succeededNext] = (
       await call(instance, 't.multicall', hash.toUpperCase(), '', ...fields)
@@ -52,7 +52,7 @@ export const rtorrent: ClientDriver = {
     const [text] = await call(instance, 'd.message', hash.toUpperCase())
     return { failed: failed > 0, nextSeconds: next - Date.now() / 1000, text: text ?? '' }
   },
-  async again(instance, hash) {
+  async reannounce(instance, hash) {
     await call(instance, 'd.tracker_announce', hash.toUpperCase())
   },
 }

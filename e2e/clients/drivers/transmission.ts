@@ -14,7 +14,7 @@ const START_TIMEOUT_MS = 60_000
 const sessions = new Map<string, string>()
 
 async function rpc(instance: ClientInstance, method: string, args: object): Promise<Record<string, unknown>> {
-  const url = `http://${instance.host.address4}:${instance.askPort}/transmission/rpc`
+  const url = `http://${instance.host.address4}:${instance.apiPort}/transmission/rpc`
   const body = JSON.stringify({ method, arguments: args })
   for (;;) {
     const session = sessions.get(url) ?? ''
@@ -53,7 +53,7 @@ function decoy(home: string): string {
 
 export const transmission: ClientDriver = {
   name: 'transmission',
-  command({ content, home, port, askPort }) {
+  command({ content, home, port, apiPort }) {
     mkdirSync(home, { recursive: true })
     const settings = {
       'dht-enabled': false,
@@ -65,7 +65,7 @@ export const transmission: ClientDriver = {
       'download-queue-enabled': false,
       'rpc-enabled': true,
       'rpc-bind-address': '0.0.0.0',
-      'rpc-port': askPort,
+      'rpc-port': apiPort,
       'rpc-whitelist-enabled': false,
       'rpc-host-whitelist-enabled': false,
     }
@@ -85,7 +85,7 @@ export const transmission: ClientDriver = {
       torrents.map((filename) => rpc(instance, 'torrent-add', { filename, 'download-dir': content })),
     )
   },
-  async told(instance, hash) {
+  async announceStatus(instance, hash) {
     const { torrents } = await rpc(instance, 'torrent-get', { ids: [hash], fields: ['trackerStats'] })
     const stats = (torrents as { trackerStats: Tracker[] }[])[0]?.trackerStats[0]
     if (stats === undefined || !stats.hasAnnounced || stats.nextAnnounceTime === 0) return undefined
@@ -95,7 +95,7 @@ export const transmission: ClientDriver = {
       text: stats.lastAnnounceResult,
     }
   },
-  async again(instance, hash) {
+  async reannounce(instance, hash) {
     await rpc(instance, 'torrent-reannounce', { ids: [hash] })
   },
 }

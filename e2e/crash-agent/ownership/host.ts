@@ -4,7 +4,7 @@
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { startAgent } from '@skep/testing/harness/agent.ts'
-import { Remote } from '@skep/testing/harness/agent-client.ts'
+import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { environment } from '@skep/testing/harness/environment.ts'
 import { logTail, type Program } from '@skep/testing/harness/processes.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
@@ -43,7 +43,7 @@ export class Host {
   private readonly connections: number
   private readonly listIntervalMs: number
   private program!: Program
-  private remotes: Remote[] = []
+  private remotes: AgentClient[] = []
   private started: Promise<void>
   /** Set once the current process is told to end. Resolves when it has exited. */
   private exited: Promise<void> | null = null
@@ -60,14 +60,14 @@ export class Host {
   private async start(): Promise<void> {
     const { data, downloads, shared } = this.directories
     this.down = false
-    const { program, remote, controlPort } = await startAgent({
+    const { program, client, controlPort } = await startAgent({
       home: dirname(data),
       flags: { 'data-dir': data, 'download-dir': downloads, 'share-dir': shared, 'log-level': 'error' },
       env: { NODE_COMPILE_CACHE: COMPILE_CACHE, ...environment() },
     })
     this.program = program
-    const connect = (): Promise<Remote> => Remote.connect('127.0.0.1', controlPort, data)
-    this.remotes = [remote, ...(await Promise.all(Array.from({ length: this.connections - 1 }, connect)))]
+    const connect = (): Promise<AgentClient> => AgentClient.connect('127.0.0.1', controlPort, data)
+    this.remotes = [client, ...(await Promise.all(Array.from({ length: this.connections - 1 }, connect)))]
     this.exited = null
   }
 
@@ -89,14 +89,14 @@ export class Host {
    * Sends a command once the agent runs. Throws `Rejected`, or `Interrupted` after the process has exited.
    * Any other error is a failure of the agent.
    */
-  async ask<C extends Parameters<Remote['ask']>[0]>(seed: number, command: C) {
+  async request<C extends Parameters<AgentClient['request']>[0]>(seed: number, command: C) {
     while (this.exited !== null || this.remotes.length === 0) await this.started
     let timer: NodeJS.Timeout | undefined
     const timeout = new Promise<never>((_, reject) => {
       timer = setTimeout(() => reject(new Error('no response')), TIMEOUT_MS)
     })
     try {
-      return await Promise.race([this.remotes[seed % this.connections]!.ask(command), timeout])
+      return await Promise.race([this.remotes[seed % this.connections]!.request(command), timeout])
     } catch (error) {
       const { message } = error as Error
       if (this.exited !== null) throw await Promise.resolve(this.exited).then(() => new Interrupted())
@@ -111,7 +111,7 @@ export class Host {
   async torrents(seed: number): Promise<TorrentRow[]> {
     this.nextList ??= sleep(this.listIntervalMs).then(async () => {
       this.nextList = null
-      const { torrents } = await this.ask(0, { command: 'list' })
+      const { torrents } = await this.request(0, { command: 'list' })
       return Map.groupBy(torrents, ({ folder }) => /\/seed-(\d+)/.exec(folder)![1]!)
     })
     return (await this.nextList).get(String(seed)) ?? []

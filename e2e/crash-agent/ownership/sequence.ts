@@ -75,7 +75,7 @@ function catalog(random: Random, seed: number): Map<string, TestTorrent> {
 export class Sequence {
   readonly seed: number
   readonly trace: string[] = []
-  private readonly c: Context
+  private readonly context: Context
   private readonly random: Random
   private readonly catalog: Map<string, TestTorrent>
   private readonly user: UserFiles
@@ -95,7 +95,7 @@ export class Sequence {
 
   constructor(seed: number, context: Context) {
     this.seed = seed
-    this.c = context
+    this.context = context
     this.random = new Random(seed)
     this.catalog = catalog(this.random, seed)
     const { downloads, shared, outside } = context.directories
@@ -128,7 +128,7 @@ export class Sequence {
     const changeRate = random.pick([0, 0.2, 0.4])
     for (let i = random.below(4); i > 0; i--) this.create()
     for (let step = 0; step < STEPS; step++) {
-      this.c.onStep()
+      this.context.onStep()
       try {
         if (random.chance(changeRate)) await this.change(random.pick(changes))
         else await this.command(this.torrents.length === 0 ? 'add' : random.pick(commands))
@@ -154,14 +154,14 @@ export class Sequence {
       const fault = finished.includes(torrent) && !this.disturbed && (await this.inspect(torrent))
       if (fault) throw new Error(`${this.label(torrent)} lost its data: ${fault}`)
       this.trace.push(`remove --data ${this.label(torrent)}`)
-      const removed = await this.ask({ command: 'remove', torrents: [torrent], data: true })
+      const removed = await this.request({ command: 'remove', torrents: [torrent], data: true })
       this.trace.push(`  ${JSON.stringify(removed)}`)
     }
     await this.check()
     if (this.mayLeaveFiles) return
     const left = this.user.scan().filter((path) => !this.user.wrote(path) && !this.isEmptyCopy(path))
     if (left.length > 0) throw new Error(`remove --data left ${left.join(', ')}`)
-    this.c.count('checked that no download remains')
+    this.context.count('checked that no download remains')
   }
 
   /** Lists what is on disk, for a failure report. */
@@ -174,8 +174,8 @@ export class Sequence {
     return this.disturbed && lstat(path)?.size === 0
   }
 
-  private ask<C extends Parameters<Host['ask']>[1]>(command: C) {
-    return this.c.host.ask(this.seed, command)
+  private request<C extends Parameters<Host['request']>[1]>(command: C) {
+    return this.context.host.request(this.seed, command)
   }
 
   private pickPath(paths: readonly string[]): string {
@@ -194,7 +194,7 @@ export class Sequence {
   /** Waits until no torrent is checking or moving files, and returns the torrents. */
   private async idle(): Promise<TorrentRow[]> {
     for (const deadline = performance.now() + TIMEOUT_MS; ; ) {
-      const rows = await this.c.host.torrents(this.seed)
+      const rows = await this.context.host.torrents(this.seed)
       this.torrents = rows.map(({ infoHash }) => infoHash)
       const busy = rows.find(({ state }) => state === 'checking')
       if (busy === undefined) return rows
@@ -205,7 +205,7 @@ export class Sequence {
 
   /** Checks the first invariant. Afterwards the agent is down, or moves and deletes nothing by itself. */
   private async check(): Promise<void> {
-    const { down } = this.c.host
+    const { down } = this.context.host
     if (!down) await this.idle()
     const outside = this.roots[2]
     this.user.check((path) => this.moving.size > 0 && !path.startsWith(outside))
@@ -217,9 +217,9 @@ export class Sequence {
   private async command(kind: Command): Promise<void> {
     try {
       await this.send(kind)
-      this.c.count(kind)
+      this.context.count(kind)
     } catch (error) {
-      this.c.count(`${kind}, ${error instanceof Rejected ? 'rejected' : 'interrupted'}`)
+      this.context.count(`${kind}, ${error instanceof Rejected ? 'rejected' : 'interrupted'}`)
       if (!(error instanceof Rejected)) throw error
       this.trace.push(`  ${error.message}`)
     }
@@ -241,15 +241,15 @@ export class Sequence {
       case 'pause':
       case 'resume':
       case 'verify':
-        return this.ask({ command: kind, torrents: [torrent] })
+        return this.request({ command: kind, torrents: [torrent] })
       case 'skip':
         if (this.skipped.has(torrent)) return
         this.skipped.set(torrent, file)
-        return this.ask({ command: 'prioritize', torrent, files: [{ file, priority: 'skip' }] })
+        return this.request({ command: 'prioritize', torrent, files: [{ file, priority: 'skip' }] })
       case 'move':
       case 'rename':
         this.moving.set(torrent, 'pending')
-        await this.ask(
+        await this.request(
           kind === 'move' ? { command: kind, torrent, folder } : { command: kind, torrent, file, name },
         )
         return this.moving.set(torrent, 'done')
@@ -263,7 +263,7 @@ export class Sequence {
     const { infoHash, bytes } = random.pick([...this.catalog.values()])
     const [folder, start] = [random.pick(this.folders), random.pick(['now', 'now', 'now', 'paused'] as const)]
     this.trace.push(`add ${this.label(infoHash)} ${folder} ${start}`)
-    await this.ask({
+    await this.request({
       command: 'add',
       source: { kind: 'torrent', torrent: bytes.toString('base64') },
       folder,
@@ -285,7 +285,7 @@ export class Sequence {
     if (path !== file || !this.isStable(file)) this.disturbed = true
     if (path !== file || this.user.at(file) === undefined) this.mayLeaveFiles = true
     this.trace.push(`publish ${path}`)
-    const { infoHash } = await this.ask({
+    const { infoHash } = await this.request({
       command: 'publish',
       path,
       version: 'v1',
@@ -303,7 +303,7 @@ export class Sequence {
     for (const { data } of files ?? []) this.user.release(data, this.roots[2])
     if (kind === 'remove') this.mayLeaveFiles = true
     const data = kind !== 'remove'
-    const removed = await this.ask({
+    const removed = await this.request({
       command: 'remove',
       torrents: [torrent],
       data,
@@ -317,8 +317,8 @@ export class Sequence {
   private async connect(torrent: string, pieces?: number): Promise<void> {
     const known = this.known(torrent)
     if (known === undefined) return
-    this.c.seeder.offer(known, pieces)
-    await this.ask({ command: 'add-peers', torrent, peers: [this.c.seeder.address] })
+    this.context.seeder.offer(known, pieces)
+    await this.request({ command: 'add-peers', torrent, peers: [this.context.seeder.address] })
   }
 
   /** Drives a torrent to `seeding` and checks its data. Returns false if it failed for a valid reason. */
@@ -326,11 +326,11 @@ export class Sequence {
     this.trace.push(`finish ${this.label(torrent)}`)
     const file = this.skipped.get(torrent)
     if (file !== undefined)
-      await this.ask({ command: 'prioritize', torrent, files: [{ file, priority: 'normal' }] }).catch(
+      await this.request({ command: 'prioritize', torrent, files: [{ file, priority: 'normal' }] }).catch(
         ignore(Rejected),
       )
     this.skipped.delete(torrent)
-    await this.ask({ command: 'resume', torrents: [torrent] })
+    await this.request({ command: 'resume', torrents: [torrent] })
     let [verified, connectedAt, fault] = [false, Number.NEGATIVE_INFINITY, '']
     for (const deadline = performance.now() + TIMEOUT_MS; performance.now() < deadline; ) {
       const row = (await this.idle()).find(({ infoHash }) => infoHash === torrent)
@@ -344,13 +344,13 @@ export class Sequence {
       } else if (row.state === 'failed' || row.problem !== null) {
         const published = this.known(torrent) === undefined
         if ((published && this.disturbed) || !this.isUsable(row.folder)) {
-          this.c.count(published ? 'published data changed' : 'directory unusable')
+          this.context.count(published ? 'published data changed' : 'directory unusable')
           return false
         }
         if (this.moving.get(torrent) === 'pending' && this.disturbed && /^cannot move/.test(row.problem!)) {
           // A name at the target was taken while the move was interrupted.
           this.trace.push(`  move elsewhere, because it is ${fault}`)
-          await this.ask({
+          await this.request({
             command: 'move',
             torrent,
             folder: join(this.roots[0], `free-${this.trace.length}`),
@@ -358,7 +358,7 @@ export class Sequence {
           this.moving.set(torrent, 'done')
         } else if (row.state === 'failed' && this.disturbed && !verified) {
           this.trace.push(`  verify, because it is ${fault}`)
-          await this.ask({ command: 'verify', torrents: [torrent] })
+          await this.request({ command: 'verify', torrents: [torrent] })
           verified = true
         }
       }
@@ -381,12 +381,14 @@ export class Sequence {
   private async inspect(torrent: string): Promise<string | null> {
     const bytes =
       this.known(torrent)?.bytes ??
-      Buffer.from((await this.ask({ command: 'export', torrent })).torrent, 'base64')
+      Buffer.from((await this.request({ command: 'export', torrent })).torrent, 'base64')
     const info = ((decode(bytes) as { value: Bencode }).value as Map<string, Map<string, Bencode>>).get(
       'info',
     )!
-    const { name, folder } = (await this.c.host.torrents(this.seed)).find((row) => row.infoHash === torrent)!
-    const { files } = await this.ask({ command: 'show', torrent, parts: ['files'] })
+    const { name, folder } = (await this.context.host.torrents(this.seed)).find(
+      (row) => row.infoHash === torrent,
+    )!
+    const { files } = await this.request({ command: 'show', torrent, parts: ['files'] })
     const paths = files!.map(({ path, savedAs }) =>
       join(folder, savedAs ?? (info.has('files') ? join(name, path) : name)),
     )
@@ -400,7 +402,7 @@ export class Sequence {
       return `${paths.join(', ')} has other content`
     if (this.known(torrent) !== undefined)
       for (const path of paths) this.complete.add(stamp(fs.statSync(path)))
-    this.c.count('checked the data of a seeding torrent')
+    this.context.count('checked the data of a seeding torrent')
     return null
   }
 
@@ -434,7 +436,7 @@ export class Sequence {
 
   private note(kind: string, details: string): void {
     this.trace.push(`user: ${kind} ${details}`)
-    this.c.count(`user: ${kind}${this.c.host.down ? ', agent down' : ''}`)
+    this.context.count(`user: ${kind}${this.context.host.down ? ', agent down' : ''}`)
   }
 
   /** Writes a torrent's files, complete, partial or damaged, or one unrelated file with a colliding name. */
@@ -505,7 +507,7 @@ export class Sequence {
     const torrents = this.isStable(file) ? [] : (await this.idle()).map(({ infoHash }) => infoHash)
     if (torrents.length > 0) {
       this.trace.push('pause all')
-      await this.ask({ command: 'pause', torrents })
+      await this.request({ command: 'pause', torrents })
       await this.check()
     }
     const size = lstat(file)?.isFile() ? lstat(file)!.size : null
@@ -515,7 +517,7 @@ export class Sequence {
     this.user.write(file, Buffer.from(this.random.bytes(6).toHex()), position)
     if (torrents.length === 0) return
     this.trace.push('resume all')
-    await this.ask({ command: 'resume', torrents })
+    await this.request({ command: 'resume', torrents })
   }
 }
 

@@ -15,7 +15,7 @@ const FOUND = {
   leaderId: 2,
   members: ['r0', 'r1', 'r2'],
 }
-const NEIGHBOUR_MESSAGE = {
+const NEIGHBOR_MESSAGE = {
   neighbor: { name: 'r1', addresses: ['192.0.2.1', '2001:db8::1'], udpPort: 6969, httpPort: 8168 },
   session: '0123456789abcdef',
   counter: 7,
@@ -36,10 +36,11 @@ export const lanTargets = (): FuzzTarget[] => [
     const bytes = mutateBytes(random, encodeDiscovered(random.word(), FOUND), DISCOVERY_QUERY_BYTES + 99)
     keep(bytes)
     const read = decodeDiscovered(bytes)
-    if (read !== null && !/^[\x20-\x7e]*$/.test(JSON.stringify(read))) throw new Error('the decoded text contains control characters')
+    if (read !== null && !/^[\x20-\x7e]*$/.test(JSON.stringify(read)))
+      throw new Error('the decoded text contains control characters')
   }),
   target('sidecar messages', (random, keep) => {
-    const good = encodeNeighbor(CLUSTER, NULL_KEY, NEIGHBOUR_MESSAGE)
+    const good = encodeNeighbor(CLUSTER, NULL_KEY, NEIGHBOR_MESSAGE)
     const bytes = random.below(8) === 0 ? randomBytes(random, 200) : mutateBytes(random, good, 1500)
     keep(bytes)
     const decoded = decodeNeighbor(bytes, CLUSTER, [NULL_KEY])

@@ -116,7 +116,7 @@ function fakeMessenger(incoming: boolean): PeerTransport & { readonly written: B
     pause: nothing,
     resume: nothing,
     close: nothing,
-    listener: { onData: nothing, closed: nothing },
+    listener: { onData: nothing, onClose: nothing },
     write: (bytes) => void written.push(Buffer.from(bytes)),
   }
 }

@@ -8,7 +8,13 @@ import { MAX_CALL_BYTES } from '@skep/tracker/frontend/http/common/messages.ts'
 import { Http1Exchange } from '@skep/tracker/frontend/http/http1-exchange.ts'
 import { InvalidPageTokenError, Paginator } from '@skep/tracker/frontend/listing/pages.ts'
 import { rowText, SwarmModel } from '@skep/tracker/frontend/listing/swarm-model.case.ts'
-import { AnnounceRequestSchema, ListSwarmsRequestSchema, PublishRequestSchema, ScrapeRequestSchema, WatchSwarmsRequestSchema } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import {
+  AnnounceRequestSchema,
+  ListSwarmsRequestSchema,
+  PublishRequestSchema,
+  ScrapeRequestSchema,
+  WatchSwarmsRequestSchema,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 
@@ -67,9 +73,9 @@ function request(random: Random): string {
 
 export function callTargets(): FuzzTarget[] {
   const validator = createValidator()
-  const world = new SwarmModel()
-  for (let n = 0; n < 5; n++) world.peer(n, 1, 'seeder')
-  const pages = new Paginator(world.store, 'fuzz')
+  const context = new SwarmModel()
+  for (let n = 0; n < 5; n++) context.peer(n, 1, 'seeder')
+  const pages = new Paginator(context.store, 'fuzz')
   const schemas = [
     ...[AnnounceRequestSchema, ScrapeRequestSchema, PublishRequestSchema],
     ...[ListSwarmsRequestSchema, WatchSwarmsRequestSchema],

@@ -37,7 +37,7 @@ const RESUME = writeResume(CONTENTS, {
   skipped: new Set([1]),
   names: new Map([[2, 'in/other']]),
   unverified: new Set([0]),
-  marks: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, links: 1n }, null, null, null],
+  stamps: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, links: 1n }, null, null, null],
 })
 
 /** Piece counts of the two files. One fits in a single hash request, and the other needs several. */
@@ -65,7 +65,7 @@ function torrent(random: Random): { contents: Contents; layers: Map<string, Uint
 }
 
 export const torrentTargets = (): FuzzTarget[] => {
-  let fixture: { contents: Contents; knows: PieceRoots; roots: Uint8Array[] } | null = null
+  let fixture: { contents: Contents; pieceLayers: PieceRoots; roots: Uint8Array[] } | null = null
   return [
     target('magnet links', (random, keep) => {
       const link = mutateText(random, LINKS[random.below(LINKS.length)]!, MAX_LINK_LENGTH)
@@ -74,7 +74,8 @@ export const torrentTargets = (): FuzzTarget[] => {
       if (!read.ok) return
       const written = magnetLink(read.magnet)
       const again = readMagnet(written)
-      if (!again.ok || magnetLink(again.magnet) !== written) throw new Error(`the link changes in a parse and format round trip: ${written}`)
+      if (!again.ok || magnetLink(again.magnet) !== written)
+        throw new Error(`the link changes in a parse and format round trip: ${written}`)
     }),
     target('resume data', (random, keep) => {
       const bytes = Buffer.from(mutateBytes(random, RESUME, MAX_RESUME_BYTES))
@@ -89,9 +90,9 @@ export const torrentTargets = (): FuzzTarget[] => {
       if (fixture === null) {
         const { contents, layers } = torrent(random)
         const roots = contents.files.map(({ piecesRoot }) => piecesRoot!)
-        fixture = { contents, roots, knows: new PieceRoots(contents, layers, hash) }
+        fixture = { contents, roots, pieceLayers: new PieceRoots(contents, layers, hash) }
       }
-      const { contents, knows, roots } = fixture
+      const { contents, pieceLayers, roots } = fixture
       const requester = new PieceRoots(contents, new Map(), hash)
       const large = random.below(LARGE_ONE_IN) === 0
       const wanted = requester
@@ -107,7 +108,7 @@ export const torrentTargets = (): FuzzTarget[] => {
               length: 2 ** random.below(11),
               proofLayers: random.below(12),
             }
-      const response = knows.hashesFor(request)
+      const response = pieceLayers.hashesFor(request)
       if (response !== null && verifyProof(request, response, hash) === null)
         throw new Error('a wrong hash response was accepted')
       const good = encodeHashes(request, response ?? new Uint8Array())
@@ -115,10 +116,10 @@ export const torrentTargets = (): FuzzTarget[] => {
       keep(bytes)
       const said = decodeHashes(bytes)
       if (said === null) return
-      knows.hashesFor(said.request)
+      pieceLayers.hashesFor(said.request)
       if (!requester.addHashes(said.request, said.hashes)) return
       for (let piece = 0; piece < (large ? contents.piecesCount : PIECES[0]); piece++) {
-        const [accepted, actual] = [requester.get(piece), knows.get(piece)!]
+        const [accepted, actual] = [requester.get(piece), pieceLayers.get(piece)!]
         if (accepted !== null && Buffer.compare(accepted.root, actual.root) !== 0)
           throw new Error(`a wrong hash of piece ${piece} was accepted`)
       }

@@ -113,7 +113,7 @@ export async function startBalancer(kubectl: string, namespace: string, service:
         // If the pod is uncertain, use a unique name, so that the history checker does not expect it to know
         // at once what another pod on that node acknowledged.
         const name = steady ? `${node}/${pods[0]!.pod}/${pods[0]!.uid}` : `${node}/?${names++}`
-        endpoints.push({ name, address, port, disturbed: false })
+        endpoints.push({ name, address, port, faultInjected: false })
       }
       return endpoints
     },

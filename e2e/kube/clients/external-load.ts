@@ -45,7 +45,7 @@ async function main(): Promise<void> {
     if (command.do === 'stop') break
     const before = users.report()
     if (command.do === 'mark') users.mark()
-    if (command.do === 'forget') client.forgetIds()
+    if (command.do === 'forget') client.clearConnectionIds()
     if (command.do === 'check') await users.check()
     printReport(command.do === 'mark' ? before : users.report())
   }

@@ -7,11 +7,11 @@ import type { Command, Report } from './external-load.ts'
 const RESPONSE_TIMEOUT_MS = 20_000
 const CHECK_MS = 120_000
 
-export type Outside = {
+export type ExternalClients = {
   /** Returns the statistics so far and starts a new measurement period. */
   mark(): Promise<Report>
   /** Discards cached connection IDs. Use this after the cluster was replaced. */
-  forget(): Promise<Report>
+  clearConnectionIds(): Promise<Report>
   report(): Promise<Report>
   /** Queries every swarm and checks that all acknowledged announces are present. */
   check(): Promise<Report>
@@ -19,11 +19,11 @@ export type Outside = {
 }
 
 /** Starts the load generator. `enter` is a command prefix that runs it on another host. */
-export function startOutside(
+export function startExternalClients(
   enter: readonly string[],
   env: NodeJS.ProcessEnv,
   options: Readonly<Record<string, string>>,
-): Outside {
+): ExternalClients {
   const program = new URL('./external-load.ts', import.meta.url).pathname
   const { request, stop } = startJsonProcess<Report>(
     [...enter, process.execPath, program, ...toFlags(options)],
@@ -33,7 +33,7 @@ export function startOutside(
     request(JSON.stringify({ do: what } satisfies Command), timeoutMs)
   return {
     mark: () => send('mark', RESPONSE_TIMEOUT_MS),
-    forget: () => send('forget', RESPONSE_TIMEOUT_MS),
+    clearConnectionIds: () => send('forget', RESPONSE_TIMEOUT_MS),
     report: () => send('report', RESPONSE_TIMEOUT_MS),
     check: () => send('check', CHECK_MS),
     stop,

@@ -15,7 +15,7 @@ export type HttpsReport = {
   readonly failed: number
   readonly fault: string
   /** SHA-256 fingerprint of the last certificate that each address presented. */
-  readonly shown: Readonly<Record<string, string>>
+  readonly fingerprints: Readonly<Record<string, string>>
 }
 
 /** Interval between announces. */
@@ -35,7 +35,7 @@ async function main(): Promise<void> {
   const addresses = values.addresses.split(',')
   const trust = { ca: Buffer.from(values.ca, 'base64').toString(), servername: values.name }
   const keepAliveAgent = new Agent({ ...trust, keepAlive: true })
-  const report = { answered: 0, failed: 0, fault: '', shown: {} as Record<string, string> }
+  const report = { answered: 0, failed: 0, fault: '', fingerprints: {} as Record<string, string> }
   let count = 0
   const announce = async (): Promise<void> => {
     const host = addresses[count++ % addresses.length]!
@@ -48,7 +48,8 @@ async function main(): Promise<void> {
       request.setTimeout(TIMEOUT_MS, () => request.destroy(new Error('no response')))
       const [response] = await once(request, 'response')
       if (fresh)
-        report.shown[host] = (response.socket as TLSSocket).getPeerX509Certificate()?.fingerprint256 ?? ''
+        report.fingerprints[host] =
+          (response.socket as TLSSocket).getPeerX509Certificate()?.fingerprint256 ?? ''
       const text = Buffer.concat(await response.toArray()).toString('latin1')
       if (response.statusCode !== 200 || !text.includes('8:interval')) throw new Error(text.slice(0, 200))
       report.answered++

@@ -34,7 +34,7 @@ export type Lab = {
   readonly outsideAddresses: readonly string[]
   nodeAddress(node: string): string
   /** Powers a node off or on, disconnects or reconnects its network, or imports an image archive. */
-  act(verb: 'kill' | 'start' | 'cut' | 'heal' | 'load', what: string): Promise<void>
+  changeNodeState(verb: 'kill' | 'start' | 'cut' | 'heal' | 'load', what: string): Promise<void>
   /** Kills a container's main process. */
   crash(node: string, container: string): Promise<void>
   down(): Promise<void>
@@ -60,7 +60,7 @@ export function labAt(state: string, bin: string, count: number): Lab {
     on: (node) => [SCRIPT, 'on', node],
     outsideAddresses: Array.from({ length: 8 }, (_, i) => `10.200.0.${211 + i}`),
     nodeAddress: (node) => `10.200.0.1${node.slice('node'.length)}`,
-    async act(verb, what) {
+    async changeNodeState(verb, what) {
       const done = await runProgram([SCRIPT, verb, what], { env, timeoutMs: LOAD_MS })
       if (done.code !== 0) throw new Error(`${verb} ${what}: ${done.err.trim()}`)
     },
@@ -77,7 +77,7 @@ export function labAt(state: string, bin: string, count: number): Lab {
 /** Starts a cluster. Unless `keep` is set, it is torn down when this process exits. */
 export async function startLab(
   bin: string,
-  options: { nodes: number; keep: boolean; state?: string; say: (line: string) => void },
+  options: { nodes: number; keep: boolean; state?: string; print: (line: string) => void },
 ): Promise<Lab> {
   const state = options.state ?? mkdtempSync(join(tmpdir(), PREFIX))
   const lab = labAt(state, bin, options.nodes)
@@ -93,7 +93,7 @@ export async function startLab(
     })
     throw new Error(`the test cluster did not come up: ${up.err.trim()}\n${up.out}${log.stdout.slice(-4000)}`)
   }
-  options.say(up.out.trim().split('\n').at(-1) ?? '')
+  options.print(up.out.trim().split('\n').at(-1) ?? '')
   return lab
 }
 
@@ -116,15 +116,15 @@ async function main(): Promise<number> {
     process.stderr.write(`${HELP}\n`)
     return 64
   }
-  const say = (line: string): void => void process.stdout.write(`${line}\n`)
-  const built = await buildServers(say)
+  const print = (line: string): void => void process.stdout.write(`${line}\n`)
+  const built = await buildServers(print)
   if (built.kind === 'missing') {
-    say(`cannot run the test cluster: ${built.reason}`)
+    print(`cannot run the test cluster: ${built.reason}`)
     return 1
   }
   const lab =
     verb === 'up'
-      ? await startLab(built.folder, { nodes: Number(values.nodes), keep: true, state: values.state, say })
+      ? await startLab(built.folder, { nodes: Number(values.nodes), keep: true, state: values.state, print })
       : labAt(values.state, built.folder, Number(values.nodes))
   if (verb === 'down') {
     await lab.down()
@@ -132,10 +132,10 @@ async function main(): Promise<number> {
   }
   const image = join(lab.state, 'skep.tar')
   await buildImage({ output: image, name: 'localhost/skep:dev' })
-  await lab.act('load', image)
+  await lab.changeNodeState('load', image)
   rmSync(image)
-  say(`export BIN=${built.folder} STATE=${lab.state}`)
-  say(`${SCRIPT} exec kubectl get nodes`)
+  print(`export BIN=${built.folder} STATE=${lab.state}`)
+  print(`${SCRIPT} exec kubectl get nodes`)
   return 0
 }
 

@@ -10,7 +10,7 @@ import { type CommandResult, runProgram } from '@skep/testing/harness/processes.
 import { LATEST_RELEASE, olderTree, THIS_TREE } from '@skep/testing/harness/release.ts'
 import { kubeTools } from '@skep/testing/tools/kube.ts'
 import { buildImage } from '../../../tools/image/image.ts'
-import { type Outside, startOutside } from '../clients/external-process.ts'
+import { type ExternalClients, startExternalClients } from '../clients/external-process.ts'
 import { type Api, openApi } from './api.ts'
 import { type Lab, labAt, startLab } from './lab.ts'
 import { buildServers } from './servers.ts'
@@ -34,7 +34,7 @@ export type Target = {
   kubectl(args: readonly string[], options?: { input?: string; timeoutMs?: number }): Promise<CommandResult>
   helm(args: readonly string[], options?: { major?: 3 | 4; timeoutMs?: number }): Promise<CommandResult>
   /** Starts simulated users of this Service on an external host. */
-  users(namespace: string, service: string, seed: number): Promise<Outside>
+  users(namespace: string, service: string, seed: number): Promise<ExternalClients>
 }
 
 export type TargetOptions = {
@@ -47,7 +47,7 @@ export type TargetOptions = {
   readonly nextImage: string | undefined
   /** The released version to upgrade from, or undefined if no upgrade scenario runs. */
   readonly from: string | undefined
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
 }
 
 const REPOSITORY = 'localhost/skep'
@@ -83,18 +83,20 @@ function withTempHelmHome(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
 }
 
 async function openLab(options: TargetOptions): Promise<Target | { missing: string }> {
-  const { say } = options
-  const built = await buildServers(say)
+  const { print } = options
+  const built = await buildServers(print)
   if (built.kind === 'missing') return { missing: built.reason }
   const found = await kubeTools()
   if (found.kind === 'missing') return { missing: found.reason }
   const { helm3, helm4, kubectl } = found.tools
   const lab =
     options.state === undefined
-      ? await startLab(built.folder, { nodes: options.nodes, keep: options.keep, say })
+      ? await startLab(built.folder, { nodes: options.nodes, keep: options.keep, print })
       : labAt(options.state, built.folder, options.nodes)
-  const images = await buildAndLoadImages(options, lab.state, (archive) => lab.act('load', archive))
-  say('images are on all nodes')
+  const images = await buildAndLoadImages(options, lab.state, (archive) =>
+    lab.changeNodeState('load', archive),
+  )
+  print('images are on all nodes')
   const env = withTempHelmHome(lab.env)
   return {
     lab,
@@ -103,7 +105,7 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
     api: await openApi(lab.inside, env),
     ...programs(lab.inside, env, { 3: helm3, 4: helm4 }, kubectl),
     users: async (namespace, service, seed) =>
-      startOutside(lab.outside, env, {
+      startExternalClients(lab.outside, env, {
         kubectl,
         namespace,
         service,
@@ -132,7 +134,7 @@ async function openExternal(options: TargetOptions): Promise<Target | { missing:
     api,
     ...programs([], env, { 3: helm3, 4: helm4 }, kubectl),
     users: async (namespace, service, seed) =>
-      startOutside([], env, {
+      startExternalClients([], env, {
         kubectl,
         namespace,
         service,
@@ -174,7 +176,7 @@ async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): P
 
 /** Builds and loads this tree's images and, if requested, the image of the older version. */
 async function buildAndLoadImages(
-  { from, say }: TargetOptions,
+  { from, print }: TargetOptions,
   folder: string,
   load: (archive: string) => Promise<void>,
 ): Promise<Images> {
@@ -189,12 +191,13 @@ async function buildAndLoadImages(
   const images = { repository: REPOSITORY, tag: VERSION, next: NEXT_VERSION }
   if (from === undefined) return { ...images, older: undefined }
   // Without the older tree only the upgrade scenarios fail, so continue.
-  const tree = await olderTree(from, say).catch((error: Error) => say(`FAILED  ${error.message}`))
+  const tree = await olderTree(from, print).catch((error: Error) => print(`FAILED  ${error.message}`))
   if (tree === undefined) return { ...images, older: undefined }
   await each(tree.version, async (output, name) => {
     const pack = ['npm', '--prefix', tree.root, 'run', 'image', '--', '--output', output, '--name', name]
     const done = await runProgram(pack, { env: process.env, timeoutMs: IMPORT_MS })
-    if (done.code !== 0) throw new Error(`cannot build the image of ${from}: ${done.err.trim() || done.out.trim()}`)
+    if (done.code !== 0)
+      throw new Error(`cannot build the image of ${from}: ${done.err.trim() || done.out.trim()}`)
   })
   return { ...images, older: { tag: tree.version, chart: join(tree.root, 'charts/skep') } }
 }

@@ -45,19 +45,19 @@ const SETTLE_MS = 4000
 
 type ServiceSpec = { readonly clusterIP: string; readonly selector: Readonly<Record<string, string>> }
 
-async function ownService(world: ScenarioContext, ordinal: string): Promise<ServiceSpec> {
+async function ownService(context: ScenarioContext, ordinal: string): Promise<ServiceSpec> {
   const name = `${CLUSTER}-udp-${ordinal}`
-  const found = await world.target.api.get('services', NAMESPACE, name)
+  const found = await context.target.api.get('services', NAMESPACE, name)
   if (found === undefined) throw new Error(`there is no Service ${name}`)
   return found.spec as unknown as ServiceSpec
 }
 
 const checkServiceTarget = async (
-  world: ScenarioContext,
+  context: ScenarioContext,
   ordinal: string,
   expectOwnPod: boolean,
 ): Promise<string | undefined> => {
-  const target = (await ownService(world, ordinal)).selector['statefulset.kubernetes.io/pod-name']
+  const target = (await ownService(context, ordinal)).selector['statefulset.kubernetes.io/pod-name']
   return (target === `${CLUSTER}-${ordinal}`) === expectOwnPod
     ? undefined
     : `Service ${CLUSTER}-udp-${ordinal} selects ${target}`
@@ -67,11 +67,11 @@ const checkServiceTarget = async (
  * Powers off a replica's node. Its Service must fail over to another replica, and switch back when the node
  * returns.
  */
-async function powerOffReplica(world: ScenarioContext, pod: string): Promise<void> {
-  const lab = world.target.lab!
+async function powerOffReplica(context: ScenarioContext, pod: string): Promise<void> {
+  const lab = context.target.lab!
   const ordinal = pod.slice(CLUSTER.length + 1)
-  const node = await nodeOf(world, pod)
-  const { clusterIP } = await ownService(world, ordinal)
+  const node = await nodeOf(context, pod)
+  const { clusterIP } = await ownService(context, ordinal)
   const away = await startPinnedClient(lab, clusterIP)
   await sleep(SETTLE_MS)
   let silence = ''
@@ -84,26 +84,30 @@ async function powerOffReplica(world: ScenarioContext, pod: string): Promise<voi
   const begin = performance.now()
   let noticed = ''
   await measureEvent(
-    world,
+    context,
     `power failure of the leader ${pod}, which has its own Service`,
-    () => lab.act('kill', node),
+    () => lab.changeNodeState('kill', node),
     async () => {
-      await waitFor('the Service fails over to another replica', 60, () => checkServiceTarget(world, ordinal, false))
+      await waitFor('the Service fails over to another replica', 60, () =>
+        checkServiceTarget(context, ordinal, false),
+      )
       noticed = `the Service failed over after ${((performance.now() - begin) / 1000).toFixed(1)} s`
-      await waitFor(`${node} not ready`, 60, () => nodeReady(world, node, false))
+      await waitFor(`${node} not ready`, 60, () => nodeReady(context, node, false))
       await finish(away)
     },
     async () => `${noticed}; ${silence}`,
-  ).finally(() => lab.act('start', node))
+  ).finally(() => lab.changeNodeState('start', node))
   const back = await startPinnedClient(lab, clusterIP)
   await measureEvent(
-    world,
+    context,
     `${node} recovers, and the Service fails back`,
     async () => {},
     async () => {
-      await waitFor(`${node} ready`, 60, () => nodeReady(world, node, true))
-      await waitFor('the Service selects its own replica again', 120, () => checkServiceTarget(world, ordinal, true))
-      await waitUntilHealthy(world, 3, 120)
+      await waitFor(`${node} ready`, 60, () => nodeReady(context, node, true))
+      await waitFor('the Service selects its own replica again', 120, () =>
+        checkServiceTarget(context, ordinal, true),
+      )
+      await waitUntilHealthy(context, 3, 120)
       await finish(back)
     },
     async () => silence,
@@ -113,22 +117,22 @@ async function powerOffReplica(world: ScenarioContext, pod: string): Promise<voi
 export const addresses: Scenario = {
   name: 'addresses',
   what: "each replica has its own Service, which fails over when the leader's node loses power",
-  usual: false,
-  lab: true,
+  inDefaultTier: false,
+  needsTestCluster: true,
   minutes: 8,
-  async run(world) {
-    await setSpec(world, { services: { perReplica: { enabled: true } } })
+  async run(context) {
+    await setSpec(context, { services: { perReplica: { enabled: true } } })
     await waitFor('each replica has a Service that selects it', 30, async () => {
       for (const ordinal of ['0', '1', '2']) {
-        const away = await checkServiceTarget(world, ordinal, true)
+        const away = await checkServiceTarget(context, ordinal, true)
         if (away !== undefined) return away
       }
       return undefined
     })
-    await powerOffReplica(world, await leaderOf(world))
-    await setSpec(world, { services: { perReplica: { enabled: false } } })
+    await powerOffReplica(context, await leaderOf(context))
+    await setSpec(context, { services: { perReplica: { enabled: false } } })
     await waitFor('the per-replica Services are deleted', 60, async () => {
-      const left = await world.target.api.list('services', NAMESPACE, 'skep.dev/part=own-udp')
+      const left = await context.target.api.list('services', NAMESPACE, 'skep.dev/part=own-udp')
       return left.length === 0 ? undefined : `${left.length} Services are left`
     })
   },

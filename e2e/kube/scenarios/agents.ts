@@ -24,18 +24,18 @@ const FILES: Readonly<Record<string, string>> = {
 }
 const BYTES = 32 << 20
 
-async function execNode(world: ScenarioContext, pod: string, ...command: string[]): Promise<string> {
-  const done = await world.target.kubectl(['-n', NAMESPACE, 'exec', pod, '--', 'node', ...command])
+async function execNode(context: ScenarioContext, pod: string, ...command: string[]): Promise<string> {
+  const done = await context.target.kubectl(['-n', NAMESPACE, 'exec', pod, '--', 'node', ...command])
   if (done.code !== 0) throw new Error(`${pod}: ${command.join(' ')}: ${done.err.trim()}`)
   return done.out
 }
 
-const agent = async <T>(world: ScenarioContext, pod: string, ...args: string[]): Promise<T> =>
-  JSON.parse(await execNode(world, pod, '/app/skep.ts', 'agent', ...args, '--json')) as T
+const agent = async <T>(context: ScenarioContext, pod: string, ...args: string[]): Promise<T> =>
+  JSON.parse(await execNode(context, pod, '/app/skep.ts', 'agent', ...args, '--json')) as T
 
-const ready = (world: ScenarioContext): Promise<void> =>
+const ready = (context: ScenarioContext): Promise<void> =>
   waitFor('both agents are ready', 120, async () => {
-    const pods = await world.target.api.list('pods', NAMESPACE, 'app.kubernetes.io/name=skep-agent')
+    const pods = await context.target.api.list('pods', NAMESPACE, 'app.kubernetes.io/name=skep-agent')
     const waiting = PODS.filter((name) => {
       const pod = pods.find(({ metadata }) => metadata.name === name)
       const { conditions = [] } = (pod?.status ?? {}) as { conditions?: { type: string; status: string }[] }
@@ -44,17 +44,17 @@ const ready = (world: ScenarioContext): Promise<void> =>
     return waiting.length === 0 ? undefined : `${waiting.join(', ')} not ready`
   })
 
-const seeds = (world: ScenarioContext, pod: string): Promise<void> =>
+const seeds = (context: ScenarioContext, pod: string): Promise<void> =>
   waitFor(`${pod} seeds`, 120, async () => {
-    const [torrent] = await agent<{ state: string; progress: number; peers: number }[]>(world, pod, 'list')
+    const [torrent] = await agent<{ state: string; progress: number; peers: number }[]>(context, pod, 'list')
     return torrent?.state === 'seeding' ? undefined : JSON.stringify(torrent ?? 'no torrent')
   })
 
-const fileHash = (world: ScenarioContext, pod: string): Promise<string> =>
-  execNode(world, pod, '-p', `crypto.hash('sha256', fs.readFileSync('${FILES[pod]}'))`)
+const fileHash = (context: ScenarioContext, pod: string): Promise<string> =>
+  execNode(context, pod, '-p', `crypto.hash('sha256', fs.readFileSync('${FILES[pod]}'))`)
 
 const setAgentReplicas = async (
-  world: ScenarioContext,
+  context: ScenarioContext,
   replicas: number,
   others: Readonly<Record<string, string>> = {},
 ): Promise<void> => {
@@ -64,32 +64,32 @@ const setAgentReplicas = async (
     'agents.storage.size': '256Mi',
     'agents.storage.retention': 'Delete',
   }
-  await helm(world, 'upgrade', RELEASE, CHART, ...values(world, more))
+  await helm(context, 'upgrade', RELEASE, CHART, ...values(context, more))
 }
 
 const KEY = 'agents-key'
 
 /** Switches the agents to HTTPS and signed announces, with the CA and client key mounted from Secrets. */
-async function enableTlsAndSigning(world: ScenarioContext, torrent: string): Promise<void> {
-  const { key } = await ctl<{ key: string }>(world, 'keys', 'add', 'agents')
-  await world.target.api.create('secrets', NAMESPACE, {
+async function enableTlsAndSigning(context: ScenarioContext, torrent: string): Promise<void> {
+  const { key } = await ctl<{ key: string }>(context, 'keys', 'add', 'agents')
+  await context.target.api.create('secrets', NAMESPACE, {
     apiVersion: 'v1',
     kind: 'Secret',
     metadata: { name: KEY },
     stringData: { 'client.key': key },
   })
-  await setAgentReplicas(world, PODS.length, {
+  await setAgentReplicas(context, PODS.length, {
     'cluster.tls.mode': 'required',
     'cluster.passkeys': 'optional',
     'agents.clientKeySecret': KEY,
   })
   await waitFor('an agent announces over HTTPS', 240, async () => {
-    const { trackers } = await agent<{ trackers: TrackerRow[] }>(world, PODS[1], 'show', torrent)
+    const { trackers } = await agent<{ trackers: TrackerRow[] }>(context, PODS[1], 'show', torrent)
     const working = trackers.find(({ url, state }) => url.startsWith('https:') && state === 'working')
     return working === undefined ? JSON.stringify(trackers) : undefined
   })
   await waitFor('the tracker accepts a signed announce', 60, async () => {
-    const [one] = await ctl<{ seenSecondsAgo: number | null }[]>(world, 'keys')
+    const [one] = await ctl<{ seenSecondsAgo: number | null }[]>(context, 'keys')
     return one?.seenSecondsAgo == null ? 'the client key has not been used' : undefined
   })
 }
@@ -97,35 +97,39 @@ async function enableTlsAndSigning(world: ScenarioContext, torrent: string): Pro
 export const agents: Scenario = {
   name: 'agents',
   what: 'agents find the tracker through its Service: one seeds a file from its volume, and another downloads it',
-  usual: false,
+  inDefaultTier: false,
   minutes: 12,
-  async run(world) {
-    await setAgentReplicas(world, PODS.length)
-    await ready(world)
+  async run(context) {
+    await setAgentReplicas(context, PODS.length)
+    await ready(context)
     const [first, second] = PODS
-    await execNode(world, first, '-e', `fs.writeFileSync('${FILES[first]}', crypto.randomBytes(${BYTES}))`)
-    await seeds(world, first)
-    const [{ infoHash }] = await agent<[{ infoHash: string }]>(world, first, 'list')
-    await agent(world, second, 'add', infoHash)
-    await seeds(world, second)
-    const wanted = await fileHash(world, first)
-    if ((await fileHash(world, second)) !== wanted) throw new Error('the downloaded file differs from the published one')
-    await world.target.kubectl(['-n', NAMESPACE, 'delete', 'pod', first, '--wait=true'])
-    await ready(world)
-    await seeds(world, first)
-    if ((await fileHash(world, first)) !== wanted) throw new Error('the file differs after the pod was recreated')
-    world.say(`  ${BYTES >> 20} MiB transferred between pods by info-hash, and seeded again after the pod was recreated`)
-    if (world.target.lab === undefined) return
-    await enableTlsAndSigning(world, infoHash)
-    world.say('  the same agents announce over HTTPS and sign with a client key')
-    const { code } = await agent<{ code: string }>(world, second, 'pair')
-    world.say(
-      `  a browser that is paired through the cluster sees ${await browse(world, '/agents', 'Code', code, 'film')}`,
+    await execNode(context, first, '-e', `fs.writeFileSync('${FILES[first]}', crypto.randomBytes(${BYTES}))`)
+    await seeds(context, first)
+    const [{ infoHash }] = await agent<[{ infoHash: string }]>(context, first, 'list')
+    await agent(context, second, 'add', infoHash)
+    await seeds(context, second)
+    const wanted = await fileHash(context, first)
+    if ((await fileHash(context, second)) !== wanted)
+      throw new Error('the downloaded file differs from the published one')
+    await context.target.kubectl(['-n', NAMESPACE, 'delete', 'pod', first, '--wait=true'])
+    await ready(context)
+    await seeds(context, first)
+    if ((await fileHash(context, first)) !== wanted)
+      throw new Error('the file differs after the pod was recreated')
+    context.print(
+      `  ${BYTES >> 20} MiB transferred between pods by info-hash, and seeded again after the pod was recreated`,
+    )
+    if (context.target.lab === undefined) return
+    await enableTlsAndSigning(context, infoHash)
+    context.print('  the same agents announce over HTTPS and sign with a client key')
+    const { code } = await agent<{ code: string }>(context, second, 'pair')
+    context.print(
+      `  a browser that is paired through the cluster sees ${await browse(context, '/agents', 'Code', code, 'film')}`,
     )
   },
-  async end(world) {
-    await setAgentReplicas(world, 0)
-    await world.target.api.remove('secrets', NAMESPACE, KEY)
-    await waitUntilHealthy(world, 3, 240)
+  async end(context) {
+    await setAgentReplicas(context, 0)
+    await context.target.api.remove('secrets', NAMESPACE, KEY)
+    await waitUntilHealthy(context, 3, 240)
   },
 }

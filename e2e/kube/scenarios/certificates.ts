@@ -28,17 +28,17 @@ const ROLL_OUTS_S = 420
 const MOUNTED_S = 180
 
 /** Returns the decoded value of one key of a Secret. */
-async function secretOf(world: ScenarioContext, name: string, entry: string): Promise<string> {
-  const found = await world.target.api.get('secrets', NAMESPACE, name)
+async function secretOf(context: ScenarioContext, name: string, entry: string): Promise<string> {
+  const found = await context.target.api.get('secrets', NAMESPACE, name)
   const { data = {} } = (found ?? {}) as { data?: Record<string, string> }
   return Buffer.from(data[entry] ?? '', 'base64').toString()
 }
 
 /** Runs `skep ctl` in the leader's pod and returns its JSON output. */
-export async function ctl<T>(world: ScenarioContext, ...args: string[]): Promise<T> {
+export async function ctl<T>(context: ScenarioContext, ...args: string[]): Promise<T> {
   const key = ['--network-key-file', '/etc/skep-key/network.key']
-  const program = ['exec', await leaderOf(world), '-c', 'tracker', '--', 'node', '/app/skep.ts', 'ctl']
-  const done = await world.target.kubectl(['-n', NAMESPACE, ...program, ...args, '--json', ...key])
+  const program = ['exec', await leaderOf(context), '-c', 'tracker', '--', 'node', '/app/skep.ts', 'ctl']
+  const done = await context.target.kubectl(['-n', NAMESPACE, ...program, ...args, '--json', ...key])
   if (done.code !== 0) throw new Error(`skep ctl ${args.join(' ')}: ${done.err.trim()}`)
   return JSON.parse(done.out) as T
 }
@@ -47,9 +47,9 @@ export async function ctl<T>(world: ScenarioContext, ...args: string[]): Promise
  * Waits until the cluster is healthy and every pod (or, if `wanted` is false, no pod) has an argument that
  * starts with `flag`.
  */
-const waitForFlag = (world: ScenarioContext, flag: string, wanted: boolean): Promise<void> =>
+const waitForFlag = (context: ScenarioContext, flag: string, wanted: boolean): Promise<void> =>
   waitFor(`${flag} ${wanted ? 'everywhere' : 'nowhere'}`, ROLL_OUTS_S, async () => {
-    const pods = await world.target.api.list(
+    const pods = await context.target.api.list(
       'pods',
       NAMESPACE,
       `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`,
@@ -58,20 +58,22 @@ const waitForFlag = (world: ScenarioContext, flag: string, wanted: boolean): Pro
       const [container] = (pod.spec?.containers ?? []) as { args: string[] }[]
       return container?.args.some((arg) => arg.startsWith(flag)) !== wanted
     })
-    return other === undefined ? await unhealthyReason(world, 3) : `pod ${other.metadata.name} has not been updated`
+    return other === undefined
+      ? await unhealthyReason(context, 3)
+      : `pod ${other.metadata.name} has not been updated`
   })
 
 type HttpsUsers = { report(): Promise<HttpsReport>; stop(): void }
 
-async function startUsers(world: ScenarioContext, path: string): Promise<HttpsUsers> {
-  const { lab, env } = world.target
-  const { members = [] } = await statusOf(world)
+async function startUsers(context: ScenarioContext, path: string): Promise<HttpsUsers> {
+  const { lab, env } = context.target
+  const { members = [] } = await statusOf(context)
   const nodes = new Set(members.flatMap(({ node }) => node ?? []))
   const options = {
     addresses: [...nodes].map((node) => lab!.nodeAddress(node)).join(','),
     port: String(HTTP_PORT),
     name: `${CLUSTER}-http`,
-    ca: Buffer.from(await secretOf(world, `${CLUSTER}-tls`, 'ca.crt')).toString('base64'),
+    ca: Buffer.from(await secretOf(context, `${CLUSTER}-tls`, 'ca.crt')).toString('base64'),
     path,
   }
   const flags = Object.entries(options).map(([name, value]) => `--${name}=${value}`)
@@ -85,14 +87,14 @@ async function startUsers(world: ScenarioContext, path: string): Promise<HttpsUs
 
 /** Runs a rotation under load, and throws if any HTTPS or UDP announce fails. */
 async function rotateWithoutErrors(
-  world: ScenarioContext,
+  context: ScenarioContext,
   users: HttpsUsers,
   what: string,
   act: () => Promise<void>,
   until: () => Promise<void>,
 ): Promise<void> {
   const before = await users.report()
-  const row = await measureEvent(world, what, act, until, async () => {
+  const row = await measureEvent(context, what, act, until, async () => {
     const { answered, failed } = await users.report()
     return `${answered - before.answered} HTTPS announces, ${failed - before.failed} failed`
   })
@@ -102,26 +104,26 @@ async function rotateWithoutErrors(
 }
 
 /** Marks the certificates as due for renewal, which makes the operator renew them. */
-const makeDue = async (world: ScenarioContext): Promise<void> => {
+const makeDue = async (context: ScenarioContext): Promise<void> => {
   const annotations = { 'skep.dev/renew-after': '2026-01-01T00:00:00Z' }
   for (const name of [`${CLUSTER}-tls`, `${CLUSTER}-replica-tls`])
-    await world.target.api.patch('secrets', NAMESPACE, name, { metadata: { annotations } })
+    await context.target.api.patch('secrets', NAMESPACE, name, { metadata: { annotations } })
 }
 
-const waitForNewCertificate = (world: ScenarioContext, users: HttpsUsers, before: string): Promise<void> =>
+const waitForNewCertificate = (context: ScenarioContext, users: HttpsUsers, before: string): Promise<void> =>
   waitFor('all replicas present the new certificate', MOUNTED_S, async () => {
-    const now = await secretOf(world, `${CLUSTER}-tls`, 'tls.crt')
+    const now = await secretOf(context, `${CLUSTER}-tls`, 'tls.crt')
     if (now === before) return 'the Secret still holds the old certificate'
     const { fingerprint256 } = new X509Certificate(now)
-    const { shown } = await users.report()
-    const stale = Object.keys(shown).filter((host) => shown[host] !== fingerprint256)
+    const { fingerprints } = await users.report()
+    const stale = Object.keys(fingerprints).filter((host) => fingerprints[host] !== fingerprint256)
     return stale.length === 0 ? undefined : `${stale.join(', ')} still present the old certificate`
   })
 
 /** Returns true if the leader responds to an HTTP announce sent from `address` on external host 1. */
-async function answered(world: ScenarioContext, address: string): Promise<boolean> {
-  const { outside, env, nodeAddress } = world.target.lab!
-  const url = `http://${nodeAddress(await nodeOf(world, await leaderOf(world)))}:${HTTP_PORT}/announce`
+async function answered(context: ScenarioContext, address: string): Promise<boolean> {
+  const { outside, env, nodeAddress } = context.target.lab!
+  const url = `http://${nodeAddress(await nodeOf(context, await leaderOf(context)))}:${HTTP_PORT}/announce`
   const query = `info_hash=${'a'.repeat(20)}&peer_id=${'b'.repeat(20)}&port=6881&left=1&compact=1`
   const curl = ['curl', '--silent', '--max-time', '5', '--interface', address, `${url}?${query}`]
   const { out } = await runProgram([...outside, ...curl], { env })
@@ -131,20 +133,22 @@ async function answered(world: ScenarioContext, address: string): Promise<boolea
 export const denied: Scenario = {
   name: 'denied',
   what: 'spec.denyNetworks blocks a listed address but not its neighbor, until the entry is removed',
-  usual: true,
-  lab: true,
+  inDefaultTier: true,
+  needsTestCluster: true,
   minutes: 2,
-  async run(world) {
-    const [neighbour, address] = world.target.lab!.outsideAddresses as [string, string]
+  async run(context) {
+    const [neighbor, address] = context.target.lab!.outsideAddresses as [string, string]
     const want = (wanted: boolean): Promise<void> =>
       waitFor(`${address} ${wanted ? '' : 'not '}answered`, 30, async () => {
-        if (!(await answered(world, neighbour))) return `${neighbour} gets no response`
-        return (await answered(world, address)) === wanted ? undefined : 'the change has not taken effect yet'
+        if (!(await answered(context, neighbor))) return `${neighbor} gets no response`
+        return (await answered(context, address)) === wanted
+          ? undefined
+          : 'the change has not taken effect yet'
       })
     await want(true)
-    await setSpec(world, { denyNetworks: [`${address}/32`] })
+    await setSpec(context, { denyNetworks: [`${address}/32`] })
     await want(false)
-    await setSpec(world, { denyNetworks: [] })
+    await setSpec(context, { denyNetworks: [] })
     await want(true)
   },
 }
@@ -152,55 +156,59 @@ export const denied: Scenario = {
 export const certificates: Scenario = {
   name: 'certificates',
   what: 'replicas switch to certificates; a certificate and the passkey signing key are replaced without client errors',
-  usual: false,
-  lab: true,
+  inDefaultTier: false,
+  needsTestCluster: true,
   minutes: 16,
-  async run(world) {
+  async run(context) {
     await measureEvent(
-      world,
+      context,
       'network key -> certificates',
       () =>
-        setSpec(world, { tls: { mode: 'optional' }, replicaTls: { mode: 'required' }, passkeys: 'optional' }),
-      () => waitForFlag(world, '--replica-tls=required', true),
+        setSpec(context, {
+          tls: { mode: 'optional' },
+          replicaTls: { mode: 'required' },
+          passkeys: 'optional',
+        }),
+      () => waitForFlag(context, '--replica-tls=required', true),
     )
     await waitFor('CertificatesReady', 60, async () => {
-      const { status, message } = condition(await statusOf(world), 'CertificatesReady')
+      const { status, message } = condition(await statusOf(context), 'CertificatesReady')
       return status === 'True' ? undefined : `${status}: ${message}`
     })
     const { passkey } = await ctl<{ passkey: string }>(
-      world,
+      context,
       'passkeys',
       'add',
-      `e2e-${world.random.below(1 << 30)}`,
+      `e2e-${context.random.below(1 << 30)}`,
     )
-    const users = await startUsers(world, `/t/${passkey}/announce`)
+    const users = await startUsers(context, `/t/${passkey}/announce`)
     try {
       await waitFor('HTTPS announces succeed', 30, async () => {
         const { answered, fault } = await users.report()
         return answered > 100 ? undefined : fault
       })
-      const before = await secretOf(world, `${CLUSTER}-tls`, 'tls.crt')
+      const before = await secretOf(context, `${CLUSTER}-tls`, 'tls.crt')
       await rotateWithoutErrors(
-        world,
+        context,
         users,
         'certificates renewed',
-        () => makeDue(world),
-        () => waitForNewCertificate(world, users, before),
+        () => makeDue(context),
+        () => waitForNewCertificate(context, users, before),
       )
       await rotateWithoutErrors(
-        world,
+        context,
         users,
         'passkey signing key rotated',
-        async () => void (await ctl(world, 'passkeys', 'rotate')),
+        async () => void (await ctl(context, 'passkeys', 'rotate')),
         () => sleep(5000),
       )
     } finally {
       users.stop()
     }
   },
-  async end(world) {
-    await setSpec(world, { tls: null, replicaTls: null, passkeys: 'off' })
-    await waitForFlag(world, '--replica-tls', false)
-    await waitForFlag(world, '--tls', false)
+  async end(context) {
+    await setSpec(context, { tls: null, replicaTls: null, passkeys: 'off' })
+    await waitForFlag(context, '--replica-tls', false)
+    await waitForFlag(context, '--tls', false)
   },
 }

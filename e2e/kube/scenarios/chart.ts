@@ -20,7 +20,7 @@ import {
 import { CHART, values } from './lifecycle.ts'
 import { helm } from './upgrade.ts'
 
-const must = async (
+const runOrThrow = async (
   what: string,
   pending: Promise<{ code: number; out: string; err: string }>,
 ): Promise<string> => {
@@ -32,17 +32,25 @@ const must = async (
 export const lint: Scenario = {
   name: 'lint',
   what: 'Helm 3 and Helm 4 lint and render the chart, and the API server accepts the output',
-  usual: false,
+  inDefaultTier: false,
   minutes: 2,
-  async run(world) {
+  async run(context) {
     for (const major of [3, 4] as const) {
-      await must(`helm ${major} lint`, world.target.helm(['lint', '--strict', CHART], { major }))
-      const args = ['template', RELEASE, CHART, '--namespace', NAMESPACE, '--include-crds', ...values(world)]
-      const out = await must(`helm ${major} template`, world.target.helm(args, { major }))
-      world.say(`  Helm ${major}: ${out.split('\n---').length} objects rendered`)
+      await runOrThrow(`helm ${major} lint`, context.target.helm(['lint', '--strict', CHART], { major }))
+      const args = [
+        'template',
+        RELEASE,
+        CHART,
+        '--namespace',
+        NAMESPACE,
+        '--include-crds',
+        ...values(context),
+      ]
+      const out = await runOrThrow(`helm ${major} template`, context.target.helm(args, { major }))
+      context.print(`  Helm ${major}: ${out.split('\n---').length} objects rendered`)
     }
-    await must('kubectl get tc', world.target.kubectl(['-n', NAMESPACE, 'get', 'tc']))
-    const explained = await must('kubectl explain', world.target.kubectl(['explain', 'tc.spec']))
+    await runOrThrow('kubectl get tc', context.target.kubectl(['-n', NAMESPACE, 'get', 'tc']))
+    const explained = await runOrThrow('kubectl explain', context.target.kubectl(['explain', 'tc.spec']))
     for (const field of ['replicas', 'maxVoters', 'storage', 'services'])
       if (!explained.includes(field)) throw new Error(`kubectl explain tc.spec does not list ${field}`)
   },
@@ -51,11 +59,14 @@ export const lint: Scenario = {
 export const test: Scenario = {
   name: 'test',
   what: 'helm test announces over UDP and HTTP from inside the cluster',
-  usual: true,
+  inDefaultTier: true,
   minutes: 4,
-  async run(world) {
+  async run(context) {
     const args = ['test', RELEASE, '--namespace', NAMESPACE, '--timeout', '180s']
-    const out = await must('helm test', world.target.helm(args, { timeoutMs: scaledTimeout(200_000) }))
+    const out = await runOrThrow(
+      'helm test',
+      context.target.helm(args, { timeoutMs: scaledTimeout(200_000) }),
+    )
     if (!/Phase:\s+Succeeded/.test(out)) throw new Error(`helm test did not succeed: ${out.slice(-500)}`)
   },
 }
@@ -65,42 +76,42 @@ const K6_IMAGE = 'localhost/k6:1'
 export const k6: Scenario = {
   name: 'k6',
   what: "the chart's k6 Job load-tests the tracker from inside the cluster, and its thresholds pass",
-  usual: false,
-  lab: true,
+  inDefaultTier: false,
+  needsTestCluster: true,
   minutes: 5,
-  async run(world) {
+  async run(context) {
     const missing = findK6() === undefined ? fetchK6() : undefined
     if (missing !== undefined) throw new Error(missing)
-    const { lab } = world.target
-    const program = await must('k6', runProgram(['sh', '-c', `command -v ${findK6()}`]))
+    const { lab } = context.target
+    const program = await runOrThrow('k6', runProgram(['sh', '-c', `command -v ${findK6()}`]))
     const archive = join(lab!.state, 'k6.tar')
     await packProgram(archive, K6_IMAGE, program.trim())
-    await lab!.act('load', archive)
+    await lab!.changeNodeState('load', archive)
     rmSync(archive)
     const job = { enabled: 'true', image: K6_IMAGE, seconds: '20', rate: '1000' }
     const more = Object.entries(job).map(([name, value]) => [`tests.k6.${name}`, value])
-    const all = values(world, { 'cluster.tls.mode': 'optional', ...Object.fromEntries(more) })
+    const all = values(context, { 'cluster.tls.mode': 'optional', ...Object.fromEntries(more) })
     const named = [RELEASE, '--namespace', NAMESPACE]
-    await helm(world, 'upgrade', RELEASE, CHART, ...all)
-    await must(
+    await helm(context, 'upgrade', RELEASE, CHART, ...all)
+    await runOrThrow(
       'helm test',
-      world.target.helm(['test', ...named, '--timeout', '240s'], { timeoutMs: scaledTimeout(250_000) }),
+      context.target.helm(['test', ...named, '--timeout', '240s'], { timeoutMs: scaledTimeout(250_000) }),
     )
     const logs = ['-n', NAMESPACE, 'logs', `job/${CLUSTER}-k6`, '-c', 'k6']
-    for (const line of (await must('kubectl logs', world.target.kubectl(logs))).split('\n'))
-      if (/tracker_(answered|loss|violations|announce_p99)\./.test(line)) world.say(`  ${line.trim()}`)
+    for (const line of (await runOrThrow('kubectl logs', context.target.kubectl(logs))).split('\n'))
+      if (/tracker_(answered|loss|violations|announce_p99)\./.test(line)) context.print(`  ${line.trim()}`)
   },
-  async end(world) {
-    await world.target.kubectl(['-n', NAMESPACE, 'delete', 'job', `${CLUSTER}-k6`, '--ignore-not-found'])
+  async end(context) {
+    await context.target.kubectl(['-n', NAMESPACE, 'delete', 'job', `${CLUSTER}-k6`, '--ignore-not-found'])
   },
 }
 
 export const release: Scenario = {
   name: 'release',
   what: 'helm upgrade and helm rollback while users announce',
-  usual: false,
+  inDefaultTier: false,
   minutes: 6,
-  async run(world) {
+  async run(context) {
     const change = [
       '--set',
       'cluster.rollout.settleSeconds=1',
@@ -108,32 +119,32 @@ export const release: Scenario = {
       'cluster.pod.annotations.e2e=upgraded',
     ]
     await measureEvent(
-      world,
+      context,
       'helm upgrade',
       async () => {
-        const args = ['upgrade', RELEASE, CHART, '--namespace', NAMESPACE, ...values(world), ...change]
-        await must('helm upgrade', world.target.helm(args, { timeoutMs: 120_000 }))
+        const args = ['upgrade', RELEASE, CHART, '--namespace', NAMESPACE, ...values(context), ...change]
+        await runOrThrow('helm upgrade', context.target.helm(args, { timeoutMs: 120_000 }))
       },
-      () => waitForAnnotation(world, 'upgraded'),
+      () => waitForAnnotation(context, 'upgraded'),
     )
     await measureEvent(
-      world,
+      context,
       'helm rollback',
       async () => {
-        await must(
+        await runOrThrow(
           'helm rollback',
-          world.target.helm(['rollback', RELEASE, '1', '--namespace', NAMESPACE], { timeoutMs: 120_000 }),
+          context.target.helm(['rollback', RELEASE, '1', '--namespace', NAMESPACE], { timeoutMs: 120_000 }),
         )
       },
-      () => waitForAnnotation(world, undefined),
+      () => waitForAnnotation(context, undefined),
     )
   },
 }
 
 /** Waits until every replica pod has this value of the `e2e` annotation and the cluster is healthy. */
-const waitForAnnotation = async (world: ScenarioContext, wanted: string | undefined): Promise<void> => {
+const waitForAnnotation = async (context: ScenarioContext, wanted: string | undefined): Promise<void> => {
   await waitFor('all pods are updated', 240, async () => {
-    const pods = await world.target.api.list(
+    const pods = await context.target.api.list(
       'pods',
       NAMESPACE,
       `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`,
@@ -143,7 +154,7 @@ const waitForAnnotation = async (world: ScenarioContext, wanted: string | undefi
       ? undefined
       : `${other.metadata.name} has annotation ${other.metadata.annotations?.e2e}`
   })
-  await waitUntilHealthy(world, 3, 120)
+  await waitUntilHealthy(context, 3, 120)
 }
 
 /** The namespaced resource types that a release can create. */
@@ -167,21 +178,21 @@ const BUILT_IN_OBJECTS = new Set(['configmaps/kube-root-ca.crt', 'serviceaccount
 export const uninstall: Scenario = {
   name: 'uninstall',
   what: 'helm uninstall leaves nothing behind except the CRDs, which Helm never deletes',
-  usual: true,
+  inDefaultTier: true,
   minutes: 4,
-  async run(world) {
-    world.outside?.stop()
-    world.outside = undefined
+  async run(context) {
+    context.externalClients?.stop()
+    context.externalClients = undefined
     const args = ['uninstall', RELEASE, '--namespace', NAMESPACE, '--wait', '--timeout', '150s']
-    await must('helm uninstall', world.target.helm(args, { timeoutMs: 180_000 }))
+    await runOrThrow('helm uninstall', context.target.helm(args, { timeoutMs: 180_000 }))
     await waitFor('all objects are deleted', 60, async () => {
       const left: string[] = []
       for (const plural of KINDS)
-        for (const { metadata } of await world.target.api.list(plural, NAMESPACE))
+        for (const { metadata } of await context.target.api.list(plural, NAMESPACE))
           if (!BUILT_IN_OBJECTS.has(`${plural}/${metadata.name}`)) left.push(`${plural}/${metadata.name}`)
       return left.length === 0 ? undefined : `still there: ${left.join(', ')}`
     })
-    const wide = await world.target.kubectl(['get', 'clusterroles,clusterrolebindings', '-o', 'name'])
+    const wide = await context.target.kubectl(['get', 'clusterroles,clusterrolebindings', '-o', 'name'])
     const left = wide.out.split('\n').filter((name) => name.includes('skep'))
     if (left.length > 0) throw new Error(`still there: ${left.join(', ')}`)
   },

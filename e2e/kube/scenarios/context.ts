@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import type { Outside } from '../clients/external-process.ts'
+import type { ExternalClients } from '../clients/external-process.ts'
 import type { KubeObject } from '../cluster/api.ts'
 import type { Target } from '../cluster/target.ts'
 
@@ -44,9 +44,9 @@ export type EventRow = {
   readonly scenario: string
   readonly event: string
   /** Time until the cluster had recovered. */
-  readonly tookMs: number
-  readonly silenceMs: number
-  readonly worstMs: number
+  readonly durationMs: number
+  readonly longestGapMs: number
+  readonly maxLatencyMs: number
   readonly unanswered: number
   /** Additional text for the report. */
   readonly note: string
@@ -55,10 +55,10 @@ export type EventRow = {
 export type ScenarioContext = {
   readonly target: Target
   readonly random: Random
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
   readonly rows: EventRow[]
   /** The external clients. Set by the scenario that creates the cluster. */
-  outside: Outside | undefined
+  externalClients: ExternalClients | undefined
   scenario: string
 }
 
@@ -66,16 +66,16 @@ export type Scenario = {
   readonly name: string
   readonly what: string
   /** True if the scenario runs without `--full`. */
-  readonly usual: boolean
+  readonly inDefaultTier: boolean
   /** True if the scenario needs the local test cluster, where node faults can be injected. */
-  readonly lab?: true
+  readonly needsTestCluster?: true
   /** True if the scenario installs its own cluster, and so runs before the shared one is created. */
-  readonly alone?: true
+  readonly installsOwnCluster?: true
   /** Timeout in minutes. */
   readonly minutes: number
-  run(world: ScenarioContext): Promise<void>
+  run(context: ScenarioContext): Promise<void>
   /** Cleans up after the scenario, whether it passed or failed. */
-  end?(world: ScenarioContext): Promise<void>
+  end?(context: ScenarioContext): Promise<void>
 }
 
 let timeoutFactor = 1
@@ -104,21 +104,21 @@ export async function waitFor(
 }
 
 export async function clusterOf(
-  world: ScenarioContext,
+  context: ScenarioContext,
   name = CLUSTER,
   namespace = NAMESPACE,
 ): Promise<KubeObject> {
-  const found = await world.target.api.get('trackerclusters', namespace, name)
+  const found = await context.target.api.get('trackerclusters', namespace, name)
   if (found === undefined) throw new Error(`there is no TrackerCluster ${name}`)
   return found
 }
 
 export async function statusOf(
-  world: ScenarioContext,
+  context: ScenarioContext,
   name = CLUSTER,
   namespace = NAMESPACE,
 ): Promise<ClusterStatus> {
-  return ((await clusterOf(world, name, namespace)).status ?? {}) as ClusterStatus
+  return ((await clusterOf(context, name, namespace)).status ?? {}) as ClusterStatus
 }
 
 export const condition = (
@@ -134,12 +134,12 @@ export const condition = (
  * not.
  */
 export async function unhealthyReason(
-  world: ScenarioContext,
+  context: ScenarioContext,
   replicas: number,
   name = CLUSTER,
   namespace = NAMESPACE,
 ): Promise<string | undefined> {
-  const cluster = await clusterOf(world, name, namespace)
+  const cluster = await clusterOf(context, name, namespace)
   const status = (cluster.status ?? {}) as ClusterStatus
   const ready = condition(status, 'Ready')
   const last = `${ready.reason}: ${ready.message}; last step ${status.lastStep?.reason ?? 'none'}: ${status.lastStep?.message ?? ''}`
@@ -160,84 +160,95 @@ export async function unhealthyReason(
 }
 
 export const waitUntilHealthy = (
-  world: ScenarioContext,
+  context: ScenarioContext,
   replicas: number,
   seconds: number,
   name = CLUSTER,
 ): Promise<void> =>
-  waitFor(`${name} is healthy with ${replicas} replicas`, seconds, () => unhealthyReason(world, replicas, name))
+  waitFor(`${name} is healthy with ${replicas} replicas`, seconds, () =>
+    unhealthyReason(context, replicas, name),
+  )
 
-export async function leaderOf(world: ScenarioContext, name = CLUSTER): Promise<string> {
+export async function leaderOf(context: ScenarioContext, name = CLUSTER): Promise<string> {
   let leader: string | undefined
   await waitFor('a leader', 30, async () => {
-    leader = (await statusOf(world, name)).leader
+    leader = (await statusOf(context, name)).leader
     return leader === undefined ? 'there is no leader' : undefined
   })
   return leader!
 }
 
 /** Returns the name of a random voting follower. */
-export async function followerOf(world: ScenarioContext): Promise<string> {
-  const { members = [] } = await statusOf(world)
+export async function followerOf(context: ScenarioContext): Promise<string> {
+  const { members = [] } = await statusOf(context)
   const voters = members.filter((one) => one.role === 'Voter')
   if (voters.length === 0) throw new Error('there is no follower')
-  return world.random.pick(voters).name
+  return context.random.pick(voters).name
 }
 
-export async function nodeOf(world: ScenarioContext, pod: string): Promise<string> {
-  const found = await world.target.api.get('pods', NAMESPACE, pod)
+export async function nodeOf(context: ScenarioContext, pod: string): Promise<string> {
+  const found = await context.target.api.get('pods', NAMESPACE, pod)
   const node = found?.spec?.nodeName
   if (typeof node !== 'string') throw new Error(`${pod} is not scheduled on a node`)
   return node
 }
 
-export const setSpec = (world: ScenarioContext, spec: object, name = CLUSTER): Promise<void> =>
-  world.target.api.patch('trackerclusters', NAMESPACE, name, { spec })
+export const setSpec = (context: ScenarioContext, spec: object, name = CLUSTER): Promise<void> =>
+  context.target.api.patch('trackerclusters', NAMESPACE, name, { spec })
 
 /**
  * Runs `act` under client load and waits with `until` for recovery. Records the outage in the event table,
  * then checks that every replica has all acknowledged announces.
  */
 export async function measureEvent(
-  world: ScenarioContext,
+  context: ScenarioContext,
   name: string,
   act: () => Promise<void>,
   until: () => Promise<void>,
   note: () => Promise<string> = async () => '',
 ): Promise<EventRow> {
-  const { outside } = world
-  if (outside === undefined) throw new Error('no users are announcing')
-  await outside.mark()
+  const { externalClients } = context
+  if (externalClients === undefined) throw new Error('no users are announcing')
+  await externalClients.mark()
   const begin = performance.now()
   await act()
   await until()
-  const tookMs = performance.now() - begin
+  const durationMs = performance.now() - begin
   await sleep(TRAILING_MS)
-  const { silenceMs, worstMs, unanswered } = await outside.report()
+  const { longestGapMs, maxLatencyMs, unanswered } = await externalClients.report()
   const row = {
-    scenario: world.scenario,
+    scenario: context.scenario,
     event: name,
-    tookMs,
-    silenceMs,
-    worstMs,
+    durationMs,
+    longestGapMs,
+    maxLatencyMs,
     unanswered,
     note: await note(),
   }
-  world.rows.push(row)
-  world.say(rowText(row))
-  await assertNothingLost(world)
+  context.rows.push(row)
+  context.print(rowText(row))
+  await assertNothingLost(context)
   return row
 }
 
 /** Queries every swarm at every ready replica, and throws on a consistency violation. */
-async function assertNothingLost(world: ScenarioContext): Promise<void> {
-  const report = await world.outside!.check()
+async function assertNothingLost(context: ScenarioContext): Promise<void> {
+  const report = await context.externalClients!.check()
   if (report.faultCount > 0)
-    throw new Error(`${report.faultCount} responses violate consistency: ${report.faults.slice(0, 4).join('; ')}`)
+    throw new Error(
+      `${report.faultCount} responses violate consistency: ${report.faults.slice(0, 4).join('; ')}`,
+    )
   if (report.acknowledged === 0) throw new Error('no announce was acknowledged')
 }
 
 const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`
 
-export const rowText = ({ event: name, tookMs, silenceMs, worstMs, unanswered, note }: EventRow): string =>
-  `  ${name}: took ${seconds(tookMs)}; longest response gap ${silenceMs.toFixed(0)} ms, max latency ${worstMs.toFixed(0)} ms, ${unanswered} requests without a response${note === '' ? '' : `; ${note}`}`
+export const rowText = ({
+  event: name,
+  durationMs,
+  longestGapMs,
+  maxLatencyMs,
+  unanswered,
+  note,
+}: EventRow): string =>
+  `  ${name}: took ${seconds(durationMs)}; longest response gap ${longestGapMs.toFixed(0)} ms, max latency ${maxLatencyMs.toFixed(0)} ms, ${unanswered} requests without a response${note === '' ? '' : `; ${note}`}`

@@ -3,7 +3,7 @@
 // afterwards.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Outside } from '../clients/external-process.ts'
+import type { ExternalClients } from '../clients/external-process.ts'
 import { KubeApiError } from '../cluster/api.ts'
 import {
   clusterOf,
@@ -17,12 +17,12 @@ import {
   waitUntilHealthy,
 } from './context.ts'
 
-const spec = (world: ScenarioContext, overrides: object = {}): Record<string, unknown> => ({
+const spec = (context: ScenarioContext, overrides: object = {}): Record<string, unknown> => ({
   replicas: 1,
   image: {
-    repository: world.target.images.repository,
-    tag: world.target.images.tag,
-    pullPolicy: world.target.lab === undefined ? 'IfNotPresent' : 'Never',
+    repository: context.target.images.repository,
+    tag: context.target.images.tag,
+    pullPolicy: context.target.lab === undefined ? 'IfNotPresent' : 'Never',
   },
   allowPrivate: 'on',
   memory: '64Mi',
@@ -31,16 +31,20 @@ const spec = (world: ScenarioContext, overrides: object = {}): Record<string, un
   ...overrides,
 })
 
-const createCluster = (world: ScenarioContext, name: string, overrides: object = {}): Promise<void> =>
-  world.target.api.create('trackerclusters', NAMESPACE, {
+const createCluster = (context: ScenarioContext, name: string, overrides: object = {}): Promise<void> =>
+  context.target.api.create('trackerclusters', NAMESPACE, {
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerCluster',
     metadata: { name },
-    spec: spec(world, overrides),
+    spec: spec(context, overrides),
   })
 
-const claimsOf = async (world: ScenarioContext, name: string): Promise<string[]> => {
-  const claims = await world.target.api.list('persistentvolumeclaims', NAMESPACE, `skep.dev/cluster=${name}`)
+const claimsOf = async (context: ScenarioContext, name: string): Promise<string[]> => {
+  const claims = await context.target.api.list(
+    'persistentvolumeclaims',
+    NAMESPACE,
+    `skep.dev/cluster=${name}`,
+  )
   return claims.map(({ metadata }) => metadata.name)
 }
 
@@ -48,13 +52,13 @@ const claimsOf = async (world: ScenarioContext, name: string): Promise<string[]>
  * Waits until a TrackerCluster and its resources are deleted. Volumes are not checked, because they may be
  * retained.
  */
-const waitUntilDeleted = (world: ScenarioContext, name: string): Promise<void> =>
+const waitUntilDeleted = (context: ScenarioContext, name: string): Promise<void> =>
   waitFor(`${name} is deleted`, 90, async () => {
-    if ((await world.target.api.get('trackerclusters', NAMESPACE, name)) !== undefined)
+    if ((await context.target.api.get('trackerclusters', NAMESPACE, name)) !== undefined)
       return 'the TrackerCluster is still there'
     const left: string[] = []
     for (const plural of ['pods', 'statefulsets', 'services', 'configmaps', 'poddisruptionbudgets', 'jobs'])
-      for (const { metadata } of await world.target.api.list(
+      for (const { metadata } of await context.target.api.list(
         plural,
         NAMESPACE,
         `skep.dev/cluster=${name},skep.dev/part!=backup`,
@@ -63,87 +67,89 @@ const waitUntilDeleted = (world: ScenarioContext, name: string): Promise<void> =
     return left.length === 0 ? undefined : `still there: ${left.join(', ')}`
   })
 
-const startUsers = async (world: ScenarioContext, name: string): Promise<Outside> => {
-  const outside = await world.target.users(NAMESPACE, `${name}-udp`, world.random.below(1 << 30))
+const startUsers = async (context: ScenarioContext, name: string): Promise<ExternalClients> => {
+  const outside = await context.target.users(NAMESPACE, `${name}-udp`, context.random.below(1 << 30))
   await waitFor(`${name} responds`, 60, async () =>
-    (await outside.report()).answers > 0 ? undefined : 'no replica responds',
+    (await outside.report()).responses > 0 ? undefined : 'no replica responds',
   )
   return outside
 }
 
-const dropClaims = async (world: ScenarioContext, name: string): Promise<void> => {
-  for (const claim of await claimsOf(world, name))
-    await world.target.api.remove('persistentvolumeclaims', NAMESPACE, claim)
+const dropClaims = async (context: ScenarioContext, name: string): Promise<void> => {
+  for (const claim of await claimsOf(context, name))
+    await context.target.api.remove('persistentvolumeclaims', NAMESPACE, claim)
 }
 
 /** Calls `run` with a temporary cluster, and always deletes that cluster and its claims afterwards. */
 async function withCluster(
-  world: ScenarioContext,
+  context: ScenarioContext,
   name: string,
   overrides: object,
   run: () => Promise<void>,
 ): Promise<void> {
-  const before = world.outside
+  const before = context.externalClients
   try {
-    await createCluster(world, name, overrides)
+    await createCluster(context, name, overrides)
     await run()
   } finally {
-    if (world.outside !== before) world.outside?.stop()
-    world.outside = before
-    await world.target.api.remove('trackerclusters', NAMESPACE, name)
-    await waitUntilDeleted(world, name).catch((error: Error) => world.say(`  ${error.message}`))
-    await dropClaims(world, name)
+    if (context.externalClients !== before) context.externalClients?.stop()
+    context.externalClients = before
+    await context.target.api.remove('trackerclusters', NAMESPACE, name)
+    await waitUntilDeleted(context, name).catch((error: Error) => context.print(`  ${error.message}`))
+    await dropClaims(context, name)
   }
 }
 
 export const deletion: Scenario = {
   name: 'deletion',
   what: 'a TrackerCluster is deleted and recreated on its retained volumes, and then deleted with its volumes',
-  usual: false,
+  inDefaultTier: false,
   minutes: 6,
-  async run(world) {
-    await withCluster(world, 'kept', { storage: { size: '256Mi', retention: 'Retain' } }, async () => {
-      await waitUntilHealthy(world, 1, 120, 'kept')
-      const { clusterID } = await statusOf(world, 'kept')
-      world.outside = await startUsers(world, 'kept')
+  async run(context) {
+    await withCluster(context, 'kept', { storage: { size: '256Mi', retention: 'Retain' } }, async () => {
+      await waitUntilHealthy(context, 1, 120, 'kept')
+      const { clusterID } = await statusOf(context, 'kept')
+      context.externalClients = await startUsers(context, 'kept')
       await sleep(3000)
       await measureEvent(
-        world,
+        context,
         'deleted with retained volumes and recreated',
         async () => {
-          await world.target.api.remove('trackerclusters', NAMESPACE, 'kept')
-          await waitUntilDeleted(world, 'kept')
-          if ((await claimsOf(world, 'kept')).length !== 1)
+          await context.target.api.remove('trackerclusters', NAMESPACE, 'kept')
+          await waitUntilDeleted(context, 'kept')
+          if ((await claimsOf(context, 'kept')).length !== 1)
             throw new Error('a volume that should be retained was deleted')
-          await createCluster(world, 'kept', { storage: { size: '256Mi', retention: 'Retain' } })
+          await createCluster(context, 'kept', { storage: { size: '256Mi', retention: 'Retain' } })
         },
-        () => waitUntilHealthy(world, 1, 120, 'kept'),
+        () => waitUntilHealthy(context, 1, 120, 'kept'),
       )
-      if ((await statusOf(world, 'kept')).clusterID !== clusterID) throw new Error('a new cluster was bootstrapped')
+      if ((await statusOf(context, 'kept')).clusterID !== clusterID)
+        throw new Error('a new cluster was bootstrapped')
     })
-    await withCluster(world, 'given', { storage: { size: '256Mi', retention: 'Delete' } }, async () => {
-      await waitUntilHealthy(world, 1, 120, 'given')
-      const outside = await startUsers(world, 'given')
-      world.outside = outside
+    await withCluster(context, 'given', { storage: { size: '256Mi', retention: 'Delete' } }, async () => {
+      await waitUntilHealthy(context, 1, 120, 'given')
+      const outside = await startUsers(context, 'given')
+      context.externalClients = outside
       await sleep(3000)
-      await world.target.api.remove('trackerclusters', NAMESPACE, 'given')
-      await waitUntilDeleted(world, 'given')
+      await context.target.api.remove('trackerclusters', NAMESPACE, 'given')
+      await waitUntilDeleted(context, 'given')
       await waitFor('the volume is deleted', 60, async () => {
-        const claims = await claimsOf(world, 'given')
+        const claims = await claimsOf(context, 'given')
         return claims.length === 0 ? undefined : `still there: ${claims.join(', ')}`
       })
       // Prove that the clients can detect data loss, using an empty cluster of the same name.
-      await createCluster(world, 'given', { storage: { size: '256Mi', retention: 'Delete' } })
-      await waitUntilHealthy(world, 1, 120, 'given')
-      await outside.forget()
+      await createCluster(context, 'given', { storage: { size: '256Mi', retention: 'Delete' } })
+      await waitUntilHealthy(context, 1, 120, 'given')
+      await outside.clearConnectionIds()
       await waitFor('the clients get responses', 30, async () => {
-        const { answers } = await outside.mark()
-        return answers > 0 ? undefined : 'no replica responds'
+        const { responses } = await outside.mark()
+        return responses > 0 ? undefined : 'no replica responds'
       })
       const { faults } = await outside.check()
       const noticed = faults.find((fault) => fault.includes('acknowledged'))
-      if (noticed === undefined) throw new Error('all peers were lost, but the consistency checker did not detect it')
-      world.say(`  the checker detects that the cluster was replaced by an empty one: ${noticed}`)
+      if (noticed === undefined)
+        throw new Error('all peers were lost, but the consistency checker did not detect it')
+      context.print(`  the checker detects that the cluster was replaced by an empty one: ${noticed}`)
     })
   },
 }
@@ -175,17 +181,17 @@ const INVALID_SPECS: readonly { name: string; field: RegExp; spec: object }[] = 
 export const wrong: Scenario = {
   name: 'wrong',
   what: 'invalid specs are rejected with a message that names the field',
-  usual: false,
+  inDefaultTier: false,
   minutes: 2,
-  async run(world) {
+  async run(context) {
     for (const { name, field, spec: overrides } of INVALID_SPECS) {
       const metadata = 'wrong'
       let message: string | undefined
       try {
-        await createCluster(world, metadata, overrides)
+        await createCluster(context, metadata, overrides)
         // If the schema accepts the spec, the operator must report the error in a condition.
         await waitFor(`${name} is reported`, 20, async () => {
-          const status = await statusOf(world, metadata)
+          const status = await statusOf(context, metadata)
           message = (status.conditions ?? [])
             .map((one) => `${one.reason}: ${one.message}`)
             .find((text) => field.test(text))
@@ -195,74 +201,74 @@ export const wrong: Scenario = {
         if (!(error instanceof KubeApiError)) throw error
         message = error.message
       } finally {
-        await world.target.api.remove('trackerclusters', NAMESPACE, metadata)
-        await waitUntilDeleted(world, metadata)
-        await dropClaims(world, metadata)
+        await context.target.api.remove('trackerclusters', NAMESPACE, metadata)
+        await waitUntilDeleted(context, metadata)
+        await dropClaims(context, metadata)
       }
       if (!field.test(message ?? ''))
         throw new Error(`${name}: the error does not name the field: ${message}`)
-      world.say(`  ${name}: ${message!.replace(/\s+/g, ' ').slice(0, 150)}`)
+      context.print(`  ${name}: ${message!.replace(/\s+/g, ' ').slice(0, 150)}`)
     }
-    const main = await clusterOf(world).catch(() => undefined)
+    const main = await clusterOf(context).catch(() => undefined)
     if (main === undefined) return
     // Immutable fields must reject changes.
-    const refusal = await world.target.api
+    const refusal = await context.target.api
       .patch('trackerclusters', NAMESPACE, main.metadata.name, { spec: { memory: '1Gi' } })
       .then(
         () => '',
         (error: Error) => error.message,
       )
     if (!/memory/.test(refusal)) throw new Error(`a change of the table size was not rejected: ${refusal}`)
-    world.say(`  a change of the table size is rejected: ${refusal.replace(/\s+/g, ' ').slice(0, 150)}`)
+    context.print(`  a change of the table size is rejected: ${refusal.replace(/\s+/g, ' ').slice(0, 150)}`)
   },
 }
 
 export const quorum: Scenario = {
   name: 'quorum',
   what: 'after two of three disks are lost, the operator changes nothing until the user accepts the loss, and then recovers',
-  usual: false,
+  inDefaultTier: false,
   minutes: 10,
-  async run(world) {
+  async run(context) {
     await withCluster(
-      world,
+      context,
       'poor',
       { replicas: 3, storage: { size: '256Mi', retention: 'Delete' } },
       async () => {
-        await waitUntilHealthy(world, 3, 180, 'poor')
-        const before = await statusOf(world, 'poor')
-        const outside = await startUsers(world, 'poor')
+        await waitUntilHealthy(context, 3, 180, 'poor')
+        const before = await statusOf(context, 'poor')
+        const outside = await startUsers(context, 'poor')
         try {
           await sleep(2000)
           const lost = (before.members ?? []).map(({ name }) => name).filter((name) => name !== 'poor-0')
           for (const pod of lost) {
-            await world.target.api.remove('persistentvolumeclaims', NAMESPACE, `data-${pod}`)
-            await world.target.api.remove('pods', NAMESPACE, pod, true)
+            await context.target.api.remove('persistentvolumeclaims', NAMESPACE, `data-${pod}`)
+            await context.target.api.remove('pods', NAMESPACE, pod, true)
           }
           await waitFor('the status reports the loss', 120, async () => {
-            const ready = condition(await statusOf(world, 'poor'), 'Ready')
+            const ready = condition(await statusOf(context, 'poor'), 'Ready')
             return ready.status === 'False' ? undefined : `Ready is ${ready.status}: ${ready.message}`
           })
           await sleep(15_000)
-          const status = await statusOf(world, 'poor')
+          const status = await statusOf(context, 'poor')
           if (status.clusterID !== before.clusterID) throw new Error('a new cluster was bootstrapped')
-          if (!(await claimsOf(world, 'poor')).includes('data-poor-0'))
+          if (!(await claimsOf(context, 'poor')).includes('data-poor-0'))
             throw new Error("the surviving replica's volume was changed")
-          world.say(`  ${condition(status, 'Ready').reason}: ${condition(status, 'Ready').message}`)
+          context.print(`  ${condition(status, 'Ready').reason}: ${condition(status, 'Ready').message}`)
           const begin = performance.now()
-          await world.target.api.patch('trackerclusters', NAMESPACE, 'poor', {
+          await context.target.api.patch('trackerclusters', NAMESPACE, 'poor', {
             metadata: {
               annotations: {
                 'skep.dev/recover': `${before.clusterID} I accept losing what only the lost replicas had`,
               },
             },
           })
-          await waitUntilHealthy(world, 3, 300, 'poor')
-          world.say(
+          await waitUntilHealthy(context, 3, 300, 'poor')
+          context.print(
             `  recovered ${((performance.now() - begin) / 1000).toFixed(0)} s after the loss was accepted`,
           )
           await outside.mark()
           await waitFor('the cluster responds after the recovery', 30, async () =>
-            (await outside.report()).answers > 0 ? undefined : 'no replica responds',
+            (await outside.report()).responses > 0 ? undefined : 'no replica responds',
           )
         } finally {
           outside.stop()
@@ -275,55 +281,58 @@ export const quorum: Scenario = {
 export const backup: Scenario = {
   name: 'backup',
   what: 'a cluster that is restored from a backup taken over TLS has the same peers as the deleted one',
-  usual: false,
+  inDefaultTier: false,
   minutes: 8,
-  async run(world) {
-    const claims = async (): Promise<void> => dropClaims(world, 'restored')
+  async run(context) {
+    const claims = async (): Promise<void> => dropClaims(context, 'restored')
     try {
       // TLS is required, so the backup Job has to trust the cluster's certificate.
       const saved = { storage: { size: '256Mi', retention: 'Delete' }, tls: { mode: 'required' } }
-      await withCluster(world, 'saved', saved, async () => {
-        await waitUntilHealthy(world, 1, 120, 'saved')
-        const outside = await startUsers(world, 'saved')
+      await withCluster(context, 'saved', saved, async () => {
+        await waitUntilHealthy(context, 1, 120, 'saved')
+        const outside = await startUsers(context, 'saved')
         await sleep(5000)
         outside.stop()
         await sleep(1000)
-        await world.target.api.create('trackerbackups', NAMESPACE, {
+        await context.target.api.create('trackerbackups', NAMESPACE, {
           apiVersion: 'skep.dev/v1alpha1',
           kind: 'TrackerBackup',
           metadata: { name: 'saved' },
           spec: { clusterName: 'saved', storage: { size: '256Mi' } },
         })
         await waitFor('the backup completes', 120, async () => {
-          const found = await world.target.api.get('trackerbackups', NAMESPACE, 'saved')
+          const found = await context.target.api.get('trackerbackups', NAMESPACE, 'saved')
           const { lastSuccess, lastFailure } = (found?.status ?? {}) as Record<string, string>
           return lastSuccess === undefined
             ? `not yet: ${lastFailure ?? JSON.stringify(found?.status ?? {})}`
             : undefined
         })
-        const { peers, torrents } = (await clusterOf(world, 'saved')).status as {
+        const { peers, torrents } = (await clusterOf(context, 'saved')).status as {
           peers?: number
           torrents?: number
         }
-        await world.target.api.remove('trackerclusters', NAMESPACE, 'saved')
-        await waitUntilDeleted(world, 'saved')
-        await createCluster(world, 'restored', {
+        await context.target.api.remove('trackerclusters', NAMESPACE, 'saved')
+        await waitUntilDeleted(context, 'saved')
+        await createCluster(context, 'restored', {
           restoreFrom: { backup: 'saved' },
           storage: { size: '256Mi', retention: 'Delete' },
         })
-        await waitUntilHealthy(world, 1, 180, 'restored')
+        await waitUntilHealthy(context, 1, 180, 'restored')
         await waitFor('the restored cluster has the same peers', 60, async () => {
-          const status = (await clusterOf(world, 'restored')).status as { peers?: number; torrents?: number }
+          const status = (await clusterOf(context, 'restored')).status as {
+            peers?: number
+            torrents?: number
+          }
           if (peers === undefined || peers === 0) return 'the cluster had no peers when it was backed up'
           if (status.peers === peers && status.torrents === torrents) return undefined
           return `${status.peers} peers in ${status.torrents} torrents instead of ${peers} in ${torrents}`
         })
-        world.say(`  ${peers} peers in ${torrents} torrents restored`)
+        context.print(`  ${peers} peers in ${torrents} torrents restored`)
       })
     } finally {
-      await world.target.api.remove('trackerclusters', NAMESPACE, 'restored')
-      await world.target.api.remove('trackerbackups', NAMESPACE, 'saved')
-      await waitUntilDeleted(world, 'restored')
+      await context.target.api.remove('trackerclusters', NAMESPACE, 'restored')
+      await context.target.api.remove('trackerbackups', NAMESPACE, 'saved')
+      await waitUntilDeleted(context, 'restored')
       await claims()
     }
   },

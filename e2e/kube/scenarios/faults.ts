@@ -25,36 +25,36 @@ import { rollOut } from './upgrade.ts'
 
 /** Waits until the pod has been recreated with a new UID and the cluster is healthy. */
 const waitUntilReplaced = async (
-  world: ScenarioContext,
+  context: ScenarioContext,
   pod: string,
   uid: string | undefined,
   replicas = 3,
 ): Promise<void> => {
   await waitFor(`${pod} is recreated`, 60, async () => {
-    const now = await world.target.api.get('pods', NAMESPACE, pod)
+    const now = await context.target.api.get('pods', NAMESPACE, pod)
     return now !== undefined && now.metadata.uid !== uid ? undefined : `${pod} has not been recreated yet`
   })
-  await waitUntilHealthy(world, replicas, 120)
+  await waitUntilHealthy(context, replicas, 120)
 }
 
-const uidOf = async (world: ScenarioContext, pod: string): Promise<string | undefined> =>
-  (await world.target.api.get('pods', NAMESPACE, pod))?.metadata.uid
+const uidOf = async (context: ScenarioContext, pod: string): Promise<string | undefined> =>
+  (await context.target.api.get('pods', NAMESPACE, pod))?.metadata.uid
 
-const deletePod = async (world: ScenarioContext, what: string, pod: string): Promise<void> => {
-  const uid = await uidOf(world, pod)
+const deletePod = async (context: ScenarioContext, what: string, pod: string): Promise<void> => {
+  const uid = await uidOf(context, pod)
   await measureEvent(
-    world,
+    context,
     what,
-    () => world.target.api.remove('pods', NAMESPACE, pod),
-    () => waitUntilReplaced(world, pod, uid),
+    () => context.target.api.remove('pods', NAMESPACE, pod),
+    () => waitUntilReplaced(context, pod, uid),
   )
 }
 
 /** Kills a replica's process abruptly. The kubelet restarts the container in the same pod. */
-async function crash(world: ScenarioContext, pod: string): Promise<void> {
-  const id = (await containerOf(world, pod)).replace('containerd://', '')
+async function crash(context: ScenarioContext, pod: string): Promise<void> {
+  const id = (await containerOf(context, pod)).replace('containerd://', '')
   if (id === '') throw new Error(`${pod} is not running`)
-  await world.target.lab!.crash(await nodeOf(world, pod), id)
+  await context.target.lab!.crash(await nodeOf(context, pod), id)
 }
 
 /**
@@ -62,48 +62,48 @@ async function crash(world: ScenarioContext, pod: string): Promise<void> {
  * operator's status alone could be stale, because the operator may have been on the lost node.
  */
 async function waitUntilRestarted(
-  world: ScenarioContext,
+  context: ScenarioContext,
   pod: string,
   before: string,
   replicas: number,
 ): Promise<void> {
   await waitFor(`${pod} restarts`, 120, async () => {
-    const { containerID = '', ready = false } = await containerStatusOf(world, pod)
+    const { containerID = '', ready = false } = await containerStatusOf(context, pod)
     if (containerID === '' || containerID === before) return `${pod} has not restarted`
     return ready ? undefined : `${pod} has restarted but is not ready`
   })
-  await waitUntilHealthy(world, replicas, 120)
+  await waitUntilHealthy(context, replicas, 120)
 }
 
 type ContainerStatus = { readonly name?: string; readonly containerID?: string; readonly ready?: boolean }
 
-async function containerStatusOf(world: ScenarioContext, pod: string): Promise<ContainerStatus> {
-  const found = await world.target.api.get('pods', NAMESPACE, pod)
+async function containerStatusOf(context: ScenarioContext, pod: string): Promise<ContainerStatus> {
+  const found = await context.target.api.get('pods', NAMESPACE, pod)
   const all = (found?.status?.containerStatuses ?? []) as ContainerStatus[]
   return all.find((one) => one.name === 'tracker') ?? {}
 }
 
-const containerOf = async (world: ScenarioContext, pod: string): Promise<string> =>
-  (await containerStatusOf(world, pod)).containerID ?? ''
+const containerOf = async (context: ScenarioContext, pod: string): Promise<string> =>
+  (await containerStatusOf(context, pod)).containerID ?? ''
 
 export const crashes: Scenario = {
   name: 'crashes',
   what: "the leader's process is killed with SIGKILL, and then a follower's",
-  usual: true,
-  lab: true,
+  inDefaultTier: true,
+  needsTestCluster: true,
   minutes: 5,
-  async run(world) {
+  async run(context) {
     for (const [what, pod] of [
-      ['leader crashes', await leaderOf(world)],
+      ['leader crashes', await leaderOf(context)],
       ['follower crashes', ''],
     ] as const) {
-      const victim = pod === '' ? await followerOf(world) : pod
-      const before = await containerOf(world, victim)
+      const victim = pod === '' ? await followerOf(context) : pod
+      const before = await containerOf(context, victim)
       await measureEvent(
-        world,
+        context,
         what,
-        () => crash(world, victim),
-        () => waitUntilRestarted(world, victim, before, 3),
+        () => crash(context, victim),
+        () => waitUntilRestarted(context, victim, before, 3),
       )
     }
   },
@@ -112,56 +112,56 @@ export const crashes: Scenario = {
 export const pods: Scenario = {
   name: 'pods',
   what: "a follower's pod is deleted, and then the leader's",
-  usual: false,
+  inDefaultTier: false,
   minutes: 6,
-  async run(world) {
-    await deletePod(world, 'follower deleted', await followerOf(world))
-    await deletePod(world, 'leader deleted', await leaderOf(world))
+  async run(context) {
+    await deletePod(context, 'follower deleted', await followerOf(context))
+    await deletePod(context, 'leader deleted', await leaderOf(context))
   },
 }
 
 export const nodeReady = async (
-  world: ScenarioContext,
+  context: ScenarioContext,
   node: string,
   wanted: boolean,
 ): Promise<string | undefined> => {
-  const found = await world.target.api.get('nodes', '', node)
+  const found = await context.target.api.get('nodes', '', node)
   const ready = found?.status?.conditions?.find((one) => one.type === 'Ready')?.status === 'True'
   return ready === wanted ? undefined : `${node} is ${ready ? 'ready' : 'not ready'}`
 }
 
 /** Takes a pod's node down, waits for Kubernetes to notice, and brings the node back. */
 async function loseNode(
-  world: ScenarioContext,
+  context: ScenarioContext,
   what: string,
   pod: string,
   verbs: ['kill', 'start'] | ['cut', 'heal'],
 ): Promise<void> {
-  const lab = world.target.lab!
-  const node = await nodeOf(world, pod)
-  const before = await containerOf(world, pod)
+  const lab = context.target.lab!
+  const node = await nodeOf(context, pod)
+  const before = await containerOf(context, pod)
   let seen = 0
   const begin = performance.now()
   await measureEvent(
-    world,
+    context,
     `${what} (${node})`,
-    () => lab.act(verbs[0], node),
+    () => lab.changeNodeState(verbs[0], node),
     async () => {
-      await waitFor(`${node} not ready`, 60, () => nodeReady(world, node, false))
+      await waitFor(`${node} not ready`, 60, () => nodeReady(context, node, false))
       seen = performance.now() - begin
       await sleep(2000)
     },
     async () => `Kubernetes noticed after ${(seen / 1000).toFixed(1)} s`,
-  ).finally(() => lab.act(verbs[1], node))
+  ).finally(() => lab.changeNodeState(verbs[1], node))
   await measureEvent(
-    world,
+    context,
     `${node} is back`,
     async () => {},
     async () => {
-      await waitFor(`${node} ready`, 60, () => nodeReady(world, node, true))
+      await waitFor(`${node} ready`, 60, () => nodeReady(context, node, true))
       // After a power cut, pods keep their old status until the kubelet has resynced them.
-      if (verbs[0] === 'kill') await waitUntilRestarted(world, pod, before, 3)
-      else await waitUntilHealthy(world, 3, 150)
+      if (verbs[0] === 'kill') await waitUntilRestarted(context, pod, before, 3)
+      else await waitUntilHealthy(context, 3, 150)
     },
   )
 }
@@ -169,12 +169,12 @@ async function loseNode(
 export const power: Scenario = {
   name: 'power',
   what: "a follower's node loses power, and then the leader's",
-  usual: false,
-  lab: true,
+  inDefaultTier: false,
+  needsTestCluster: true,
   minutes: 6,
-  async run(world) {
-    await loseNode(world, "power cut, a follower's node", await followerOf(world), ['kill', 'start'])
-    await loseNode(world, "power cut, the leader's node", await leaderOf(world), ['kill', 'start'])
+  async run(context) {
+    await loseNode(context, "power cut, a follower's node", await followerOf(context), ['kill', 'start'])
+    await loseNode(context, "power cut, the leader's node", await leaderOf(context), ['kill', 'start'])
   },
 }
 
@@ -184,38 +184,38 @@ const OBSERVE_MS = 12_500
 export const cut: Scenario = {
   name: 'cut',
   what: "the leader's node is partitioned: the leader stops responding, and another replica is elected",
-  usual: true,
-  lab: true,
+  inDefaultTier: true,
+  needsTestCluster: true,
   minutes: 5,
-  async run(world) {
-    const lab = world.target.lab!
-    const leader = await leaderOf(world)
-    const node = await nodeOf(world, leader)
-    const pod = await world.target.api.get('pods', NAMESPACE, leader)
+  async run(context) {
+    const lab = context.target.lab!
+    const leader = await leaderOf(context)
+    const node = await nodeOf(context, leader)
+    const pod = await context.target.api.get('pods', NAMESPACE, leader)
     const address = String(pod?.status?.podIP)
     // The probe runs on the leader's own node, so the partition does not affect it.
     const stopProbe = await startUdpProbe(lab.on(node), lab.env, address, 'scrape')
     let times: number[] = []
     let cutAt = 0
     await measureEvent(
-      world,
+      context,
       `partition of the leader's node (${node})`,
       async () => {
-        await lab.act('cut', node)
+        await lab.changeNodeState('cut', node)
         cutAt = Date.now()
       },
       async () => {
         await waitFor('another leader is elected', 60, async () => {
-          const status = await statusOf(world)
+          const status = await statusOf(context)
           return status.leader !== undefined && status.leader !== leader
             ? undefined
             : `${status.leader} is still the leader`
         })
-        await waitFor(`${node} not ready`, 60, () => nodeReady(world, node, false))
+        await waitFor(`${node} not ready`, 60, () => nodeReady(context, node, false))
         await sleep(Math.max(0, cutAt + OBSERVE_MS - Date.now()))
         times = await stopProbe()
       },
-    ).finally(() => lab.act('heal', node))
+    ).finally(() => lab.changeNodeState('heal', node))
     // A lease lasts at most 0.9 x 19 ticks of 100 ms. Allow some more for responses that were already
     // prepared.
     const late = times.filter((at) => at > cutAt + 2500)
@@ -223,12 +223,14 @@ export const cut: Scenario = {
       throw new Error(
         `the partitioned leader sent ${late.length} responses too late, the last ${late.at(-1)! - cutAt} ms after the partition`,
       )
-    world.say(`  the partitioned leader sent its last response ${Math.max(...times) - cutAt} ms after the partition`)
+    context.print(
+      `  the partitioned leader sent its last response ${Math.max(...times) - cutAt} ms after the partition`,
+    )
     await measureEvent(
-      world,
+      context,
       `${node} is back`,
       async () => {},
-      () => waitUntilHealthy(world, 3, 150),
+      () => waitUntilHealthy(context, 3, 150),
     )
   },
 }
@@ -236,80 +238,81 @@ export const cut: Scenario = {
 export const disk: Scenario = {
   name: 'disk',
   what: 'a replica loses its volume and rejoins as a new member',
-  usual: true,
+  inDefaultTier: true,
   minutes: 4,
-  async run(world) {
-    const pod = await followerOf(world)
-    const before = await statusOf(world)
+  async run(context) {
+    const pod = await followerOf(context)
+    const before = await statusOf(context)
     const idBefore = before.members?.find((one) => one.name === pod)?.id
     const claim = `data-${pod}`
     await measureEvent(
-      world,
+      context,
       `disk of ${pod} lost`,
       async () => {
-        const found = await world.target.api.get('persistentvolumeclaims', NAMESPACE, claim)
+        const found = await context.target.api.get('persistentvolumeclaims', NAMESPACE, claim)
         const volume = found?.spec?.volumeName
-        await world.target.api.remove('persistentvolumeclaims', NAMESPACE, claim)
-        await world.target.api.remove('pods', NAMESPACE, pod, true)
-        if (world.target.lab !== undefined && typeof volume === 'string')
-          rmSync(join(world.target.lab.state, 'volumes', volume), { recursive: true, force: true })
+        await context.target.api.remove('persistentvolumeclaims', NAMESPACE, claim)
+        await context.target.api.remove('pods', NAMESPACE, pod, true)
+        if (context.target.lab !== undefined && typeof volume === 'string')
+          rmSync(join(context.target.lab.state, 'volumes', volume), { recursive: true, force: true })
       },
       () =>
         waitFor(`${pod} is a new member`, 180, async () => {
-          const status = await statusOf(world)
+          const status = await statusOf(context)
           const id = status.members?.find((one) => one.name === pod)?.id
           if (id === undefined || id === idBefore) return `${pod} is member ${id}, as before`
-          return unhealthyReason(world, 3)
+          return unhealthyReason(context, 3)
         }),
     )
-    if ((await statusOf(world)).clusterID !== before.clusterID) throw new Error('the cluster ID has changed')
+    if ((await statusOf(context)).clusterID !== before.clusterID)
+      throw new Error('the cluster ID has changed')
   },
 }
 
 export const two: Scenario = {
   name: 'two',
   what: 'two of five replicas crash at once, including the leader',
-  usual: false,
-  lab: true,
+  inDefaultTier: false,
+  needsTestCluster: true,
   minutes: 6,
-  async run(world) {
+  async run(context) {
     await measureEvent(
-      world,
+      context,
       '3 -> 5',
-      () => setSpec(world, { replicas: 5 }),
-      () => waitUntilHealthy(world, 5, 180),
+      () => setSpec(context, { replicas: 5 }),
+      () => waitUntilHealthy(context, 5, 180),
     )
-    const lost = [await leaderOf(world), await followerOf(world)]
-    const before = await Promise.all(lost.map((pod) => containerOf(world, pod)))
+    const lost = [await leaderOf(context), await followerOf(context)]
+    const before = await Promise.all(lost.map((pod) => containerOf(context, pod)))
     await measureEvent(
-      world,
+      context,
       `${lost.join(' and ')} crash`,
       async () => {
-        await Promise.all(lost.map((pod) => crash(world, pod)))
+        await Promise.all(lost.map((pod) => crash(context, pod)))
       },
       async () => {
-        for (const [i, pod] of lost.entries()) await waitUntilRestarted(world, pod, before[i]!, 5)
+        for (const [i, pod] of lost.entries()) await waitUntilRestarted(context, pod, before[i]!, 5)
       },
     )
     await measureEvent(
-      world,
+      context,
       '5 -> 3',
-      () => setSpec(world, { replicas: 3 }),
-      () => waitUntilHealthy(world, 3, 180),
+      () => setSpec(context, { replicas: 3 }),
+      () => waitUntilHealthy(context, 3, 180),
     )
   },
 }
 
 /** Deletes all operator pods without a grace period, after a random delay of 0.3 to 6.3 seconds. */
-async function killOperator(world: ScenarioContext): Promise<void> {
-  const waitMs = 300 + world.random.below(6000)
+async function killOperator(context: ScenarioContext): Promise<void> {
+  const waitMs = 300 + context.random.below(6000)
   await sleep(waitMs)
-  const found = await world.target.api.list('pods', NAMESPACE, 'app.kubernetes.io/name=skep-operator')
+  const found = await context.target.api.list('pods', NAMESPACE, 'app.kubernetes.io/name=skep-operator')
   await Promise.all(
-    found.map(({ metadata }) => world.target.api.remove('pods', NAMESPACE, metadata.name, true)),
+    found.map(({ metadata }) => context.target.api.remove('pods', NAMESPACE, metadata.name, true)),
   )
-  const { lastStep } = await statusOf(world)
-  world.say(
+  const { lastStep } = await statusOf(context)
+  context.print(
     `  operator killed ${waitMs} ms after it began, after its step ${lastStep?.kind} (${lastStep?.reason})`,
   )
 }
@@ -317,32 +320,32 @@ async function killOperator(world: ScenarioContext): Promise<void> {
 export const operator: Scenario = {
   name: 'operator',
   what: 'the operator is killed during a scale-up, an upgrade, a replacement and a scale-down',
-  usual: false,
+  inDefaultTier: false,
   minutes: 10,
-  async run(world) {
-    const { next } = world.target.images
+  async run(context) {
+    const { next } = context.target.images
     const killed = async (what: string, begin: () => Promise<void>, replicas: number): Promise<void> => {
       let killing: Promise<void> | undefined
       await measureEvent(
-        world,
+        context,
         `${what}, operator killed`,
         async () => {
           await begin()
-          killing = killOperator(world)
+          killing = killOperator(context)
         },
         async () => {
           await killing
-          await waitUntilHealthy(world, replicas, 240)
+          await waitUntilHealthy(context, replicas, 240)
         },
       )
     }
-    await killed('3 -> 5', () => setSpec(world, { replicas: 5 }), 5)
-    const leader = await leaderOf(world)
-    await killed('leader deleted', () => world.target.api.remove('pods', NAMESPACE, leader), 5)
-    await killed('5 -> 3', () => setSpec(world, { replicas: 3 }), 3)
+    await killed('3 -> 5', () => setSpec(context, { replicas: 5 }), 5)
+    const leader = await leaderOf(context)
+    await killed('leader deleted', () => context.target.api.remove('pods', NAMESPACE, leader), 5)
+    await killed('5 -> 3', () => setSpec(context, { replicas: 3 }), 3)
     if (next === undefined) return
-    const killing = sleep(500).then(() => killOperator(world))
-    await rollOut(world, next, 'rolling upgrade, operator killed')
+    const killing = sleep(500).then(() => killOperator(context))
+    await rollOut(context, next, 'rolling upgrade, operator killed')
     await killing
   },
 }
@@ -350,30 +353,30 @@ export const operator: Scenario = {
 export const key: Scenario = {
   name: 'key',
   what: 'the network key is rotated, and both keys are valid during the rotation',
-  usual: true,
+  inDefaultTier: true,
   minutes: 8,
-  async run(world) {
-    const rotation = `e2e-${world.random.below(1 << 30)}`
+  async run(context) {
+    const rotation = `e2e-${context.random.below(1 << 30)}`
     const secret = async (): Promise<string> => {
-      const found = (await world.target.api.get('secrets', NAMESPACE, `${CLUSTER}-network-key`)) as
+      const found = (await context.target.api.get('secrets', NAMESPACE, `${CLUSTER}-network-key`)) as
         | { data?: Record<string, string> }
         | undefined
       return JSON.stringify(found?.data ?? {})
     }
     const before = await secret()
     await measureEvent(
-      world,
+      context,
       'network key rotated',
       () =>
-        world.target.api.patch('trackerclusters', NAMESPACE, CLUSTER, {
+        context.target.api.patch('trackerclusters', NAMESPACE, CLUSTER, {
           metadata: { annotations: { 'skep.dev/rotate-key': rotation } },
         }),
       () =>
         waitFor('the rotation completes', 420, async () => {
-          const { networkKey } = await statusOf(world)
+          const { networkKey } = await statusOf(context)
           if (networkKey?.rotation !== rotation || networkKey.phase !== 'Done')
             return `rotation ${networkKey?.rotation} is in phase ${networkKey?.phase}`
-          return unhealthyReason(world, 3)
+          return unhealthyReason(context, 3)
         }),
     )
     if ((await secret()) === before) throw new Error('the key is still the same')

@@ -22,12 +22,12 @@ export const HTTP_PORT = 30_868
 export const CHART = new URL('../../../charts/skep', import.meta.url).pathname
 
 /** Returns the chart values for the tests as `--set` arguments. */
-export function values(world: ScenarioContext, more: Readonly<Record<string, string>> = {}): string[] {
-  const { repository, tag } = world.target.images
+export function values(context: ScenarioContext, more: Readonly<Record<string, string>> = {}): string[] {
+  const { repository, tag } = context.target.images
   const all: Record<string, string> = {
     'image.repository': repository,
     'image.tag': tag,
-    'image.pullPolicy': world.target.lab === undefined ? 'IfNotPresent' : 'Never',
+    'image.pullPolicy': context.target.lab === undefined ? 'IfNotPresent' : 'Never',
     'cluster.name': CLUSTER,
     'cluster.replicas': '3',
     'cluster.allowPrivate': 'on',
@@ -52,71 +52,77 @@ export function values(world: ScenarioContext, more: Readonly<Record<string, str
 export const create: Scenario = {
   name: 'create',
   what: 'helm install: time to the first response and to Ready with 3 replicas',
-  usual: true,
+  inDefaultTier: true,
   minutes: 4,
-  async run(world) {
-    const { target } = world
+  async run(context) {
+    const { target } = context
     const begin = performance.now()
     if ((await target.api.get('trackerclusters', NAMESPACE, CLUSTER)) !== undefined) {
       // Reuse the cluster that an earlier run left behind.
-      await setSpec(world, { replicas: 3, image: { tag: target.images.tag }, autoscaling: null })
-      world.outside = await target.users(NAMESPACE, `${CLUSTER}-udp`, world.random.below(1 << 30))
-      await waitUntilHealthy(world, 3, 150)
+      await setSpec(context, { replicas: 3, image: { tag: target.images.tag }, autoscaling: null })
+      context.externalClients = await target.users(NAMESPACE, `${CLUSTER}-udp`, context.random.below(1 << 30))
+      await waitUntilHealthy(context, 3, 150)
       return
     }
     // Browsers may send a token only over TLS. Other clients keep using plain connections.
-    const all = values(world, { 'cluster.tls.mode': 'optional' })
+    const all = values(context, { 'cluster.tls.mode': 'optional' })
     const args = ['install', RELEASE, CHART, '--namespace', NAMESPACE, '--create-namespace', ...all]
     const done = await target.helm(args)
     if (done.code !== 0) throw new Error(`helm install: ${done.err.trim()}`)
-    world.outside = await target.users(NAMESPACE, `${CLUSTER}-udp`, world.random.below(1 << 30))
+    context.externalClients = await target.users(NAMESPACE, `${CLUSTER}-udp`, context.random.below(1 << 30))
     let first = 0
     await waitFor('the first response', 120, async () => {
-      const { answers } = await world.outside!.report()
-      if (answers === 0) return (await unhealthyReason(world, 3)) ?? 'no replica responds'
+      const { responses } = await context.externalClients!.report()
+      if (responses === 0) return (await unhealthyReason(context, 3)) ?? 'no replica responds'
       first ||= performance.now() - begin
       return undefined
     })
-    await waitUntilHealthy(world, 3, 150)
-    const tookMs = performance.now() - begin
+    await waitUntilHealthy(context, 3, 150)
+    const durationMs = performance.now() - begin
     const row = {
       scenario: 'create',
       event: 'helm install',
-      tookMs,
-      silenceMs: 0,
-      worstMs: 0,
+      durationMs,
+      longestGapMs: 0,
+      maxLatencyMs: 0,
       unanswered: 0,
-      note: `first response after ${(first / 1000).toFixed(1)} s, Ready with 3 replicas after ${(tookMs / 1000).toFixed(1)} s`,
+      note: `first response after ${(first / 1000).toFixed(1)} s, Ready with 3 replicas after ${(durationMs / 1000).toFixed(1)} s`,
     }
-    world.rows.push(row)
-    world.say(rowText(row))
+    context.rows.push(row)
+    context.print(rowText(row))
     // Let the clients build up some swarms before the first fault.
     await sleep(3000)
-    const report = await world.outside.check()
+    const report = await context.externalClients.check()
     if (report.faultCount > 0) throw new Error(report.faults.join('; '))
   },
 }
 
-const scaleTo = async (world: ScenarioContext, from: number, to: number): Promise<void> => {
+const scaleTo = async (context: ScenarioContext, from: number, to: number): Promise<void> => {
   await measureEvent(
-    world,
+    context,
     `${from} -> ${to}`,
     async () => {
-      const done = await world.target.kubectl(['-n', NAMESPACE, 'scale', `tc/${CLUSTER}`, `--replicas=${to}`])
+      const done = await context.target.kubectl([
+        '-n',
+        NAMESPACE,
+        'scale',
+        `tc/${CLUSTER}`,
+        `--replicas=${to}`,
+      ])
       if (done.code !== 0) throw new Error(done.err.trim())
     },
-    () => waitUntilHealthy(world, to, 180),
+    () => waitUntilHealthy(context, to, 180),
   )
 }
 
 export const scale: Scenario = {
   name: 'scale',
   what: 'kubectl scale: 3 -> 1 -> 3 while users announce',
-  usual: true,
+  inDefaultTier: true,
   minutes: 8,
-  async run(world) {
-    await scaleTo(world, 3, 1)
-    const claims = await world.target.api.list(
+  async run(context) {
+    await scaleTo(context, 3, 1)
+    const claims = await context.target.api.list(
       'persistentvolumeclaims',
       NAMESPACE,
       `skep.dev/cluster=${CLUSTER}`,
@@ -126,16 +132,16 @@ export const scale: Scenario = {
     )
     if (left.length > 0)
       throw new Error(`the volumes of removed replicas were not deleted: ${left.map((c) => c.metadata.name)}`)
-    await scaleTo(world, 1, 3)
+    await scaleTo(context, 1, 3)
   },
 }
 
 export const autoscale: Scenario = {
   name: 'autoscale',
   what: 'autoscaling adds replicas under load and removes them afterwards',
-  usual: false,
+  inDefaultTier: false,
   minutes: 6,
-  async run(world) {
+  async run(context) {
     const autoscaling = {
       min: 3,
       max: 4,
@@ -144,18 +150,18 @@ export const autoscale: Scenario = {
       downAfterSeconds: 10,
     }
     await measureEvent(
-      world,
+      context,
       'load is high: 3 -> 4',
-      () => setSpec(world, { autoscaling }),
-      () => waitUntilHealthy(world, 4, 150),
+      () => setSpec(context, { autoscaling }),
+      () => waitUntilHealthy(context, 4, 150),
     )
     await measureEvent(
-      world,
+      context,
       'load is low: 4 -> 3',
-      () => setSpec(world, { autoscaling: { ...autoscaling, announcesPerSecondPerReplica: 100_000 } }),
-      () => waitUntilHealthy(world, 3, 150),
+      () => setSpec(context, { autoscaling: { ...autoscaling, announcesPerSecondPerReplica: 100_000 } }),
+      () => waitUntilHealthy(context, 3, 150),
     )
-    await setSpec(world, { autoscaling: null })
-    await waitUntilHealthy(world, 3, 60)
+    await setSpec(context, { autoscaling: null })
+    await waitUntilHealthy(context, 3, 60)
   },
 }

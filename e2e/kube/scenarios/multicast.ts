@@ -32,8 +32,8 @@ const INTERFACE = 'eth0'
  * false.
  */
 const checkPlacement =
-  (world: ScenarioContext, multicast: boolean) => async (): Promise<string | undefined> => {
-    const pods = await world.target.api.list(
+  (context: ScenarioContext, multicast: boolean) => async (): Promise<string | undefined> => {
+    const pods = await context.target.api.list(
       'pods',
       NAMESPACE,
       `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`,
@@ -43,34 +43,34 @@ const checkPlacement =
       if (hostNetwork !== multicast || containers.length !== (multicast ? 2 : 1))
         return `${metadata.name} has hostNetwork=${hostNetwork} and ${containers.length} containers`
     }
-    const ready = condition(await statusOf(world), 'MulticastReady')
+    const ready = condition(await statusOf(context), 'MulticastReady')
     if (ready.status !== (multicast ? 'True' : 'absent'))
       return `MulticastReady is ${ready.status}: ${ready.message}`
-    return unhealthyReason(world, 3)
+    return unhealthyReason(context, 3)
   }
 
-const setMulticast = (world: ScenarioContext, on: boolean): Promise<void> => {
+const setMulticast = (context: ScenarioContext, on: boolean): Promise<void> => {
   const more = { 'cluster.multicast.enabled': String(on), 'cluster.multicast.interface': INTERFACE }
   return roll(
-    world,
+    context,
     `multicast ${on ? 'on' : 'off'} by helm upgrade`,
-    () => helm(world, 'upgrade', RELEASE, CHART, ...values(world, more)),
-    checkPlacement(world, on),
+    () => helm(context, 'upgrade', RELEASE, CHART, ...values(context, more)),
+    checkPlacement(context, on),
   )
 }
 
 const describeReport = (r: GroupReport): string =>
-  `${r.asked} multicast requests, ${r.never} without a response, ${r.twice} with two responses, longest gap ${r.silenceMs} ms; responders: ${JSON.stringify(r.by)}`
+  `${r.requested} multicast requests, ${r.lost} without a response, ${r.duplicated} with two responses, longest gap ${r.longestGapMs} ms; responders: ${JSON.stringify(r.responsesBySource)}`
 
 /**
  * Waits until `skep discover` on the external host reports the cluster ID, the leader and an address of each
  * node.
  */
-async function waitUntilDiscovered(world: ScenarioContext): Promise<void> {
-  const lab = world.target.lab!
+async function waitUntilDiscovered(context: ScenarioContext): Promise<void> {
+  const lab = context.target.lab!
   const command = [...lab.outside, process.execPath, SKEP, 'discover', '--json', '--interface', INTERFACE]
   await waitFor('skep discover finds the cluster', 30, async () => {
-    const { clusterID, leader } = await statusOf(world)
+    const { clusterID, leader } = await statusOf(context)
     const { out, err } = await runProgram(command, { env: lab.env })
     const [found] = JSON.parse(out || '[]') as DiscoveredCluster[]
     if (found === undefined) return err.trim()
@@ -85,16 +85,16 @@ async function waitUntilDiscovered(world: ScenarioContext): Promise<void> {
 }
 
 /** Waits until only the leader's node responds to group requests. */
-async function answeredByLeader(world: ScenarioContext, client: GroupClientProcess): Promise<void> {
-  const lab = world.target.lab!
+async function answeredByLeader(context: ScenarioContext, client: GroupClientProcess): Promise<void> {
+  const lab = context.target.lab!
   let twice = 0
   await waitFor('only the leader responds to multicast requests', 30, async () => {
-    const address = lab.nodeAddress(await nodeOf(world, await leaderOf(world)))
+    const address = lab.nodeAddress(await nodeOf(context, await leaderOf(context)))
     await client.report()
     await new Promise((done) => setTimeout(done, 2000))
     const report = await client.report()
-    twice += report.twice
-    return Object.keys(report.by).join() === address
+    twice += report.duplicated
+    return Object.keys(report.responsesBySource).join() === address
       ? undefined
       : `the leader is at ${address}; ${describeReport(report)}`
   })
@@ -104,26 +104,27 @@ async function answeredByLeader(world: ScenarioContext, client: GroupClientProce
 export const multicast: Scenario = {
   name: 'multicast',
   what: "multicast requests are served while the leader's node is partitioned; the chart turns multicast on and off",
-  usual: false,
-  lab: true,
+  inDefaultTier: false,
+  needsTestCluster: true,
   minutes: 9,
-  async run(world) {
-    await setMulticast(world, true)
-    await waitUntilDiscovered(world)
-    const { outside, outsideAddresses, env } = world.target.lab!
+  async run(context) {
+    await setMulticast(context, true)
+    await waitUntilDiscovered(context)
+    const { outside, outsideAddresses, env } = context.target.lab!
     const client = startGroupClient(outside, outsideAddresses[0]!, { env })
     try {
-      await answeredByLeader(world, client)
+      await answeredByLeader(context, client)
       await client.report()
-      await cut.run(world)
+      await cut.run(context)
       const over = await client.report()
-      world.say(`  ${describeReport(over)}`)
-      if (over.twice > 0) throw new Error('a multicast request got two responses')
-      if (Object.keys(over.by).length < 2) throw new Error('no other node responded after the partition')
-      await answeredByLeader(world, client)
+      context.print(`  ${describeReport(over)}`)
+      if (over.duplicated > 0) throw new Error('a multicast request got two responses')
+      if (Object.keys(over.responsesBySource).length < 2)
+        throw new Error('no other node responded after the partition')
+      await answeredByLeader(context, client)
     } finally {
       client.stop()
     }
-    await setMulticast(world, false)
+    await setMulticast(context, false)
   },
 }

@@ -4,7 +4,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MAX_CLUSTER_VERSION } from '../../../tracker/swarm/table/cluster-version.ts'
-import type { Outside } from '../clients/external-process.ts'
+import type { ExternalClients } from '../clients/external-process.ts'
 import {
   CLUSTER,
   leaderOf,
@@ -35,9 +35,9 @@ type Pod = {
   readonly restarts: number
 }
 
-async function podsOf(world: ScenarioContext): Promise<Pod[]> {
+async function podsOf(context: ScenarioContext): Promise<Pod[]> {
   const labels = `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`
-  const pods = await world.target.api.list('pods', NAMESPACE, labels)
+  const pods = await context.target.api.list('pods', NAMESPACE, labels)
   return pods.map(({ metadata, spec, status }) => {
     const [container] = (spec?.containers ?? []) as { image: string }[]
     const states = (status?.containerStatuses ?? []) as { name: string; restartCount: number }[]
@@ -48,12 +48,12 @@ async function podsOf(world: ScenarioContext): Promise<Pod[]> {
 }
 
 /** Returns a check that all replicas run the image with this tag and the cluster is healthy. */
-const checkImage = (world: ScenarioContext, tag: string) => async (): Promise<string | undefined> => {
-  const image = `${world.target.images.repository}:${tag}`
-  const pods = await podsOf(world)
+const checkImage = (context: ScenarioContext, tag: string) => async (): Promise<string | undefined> => {
+  const image = `${context.target.images.repository}:${tag}`
+  const pods = await podsOf(context)
   const other = pods.find((pod) => pod.image !== image)
-  const { members = [] } = await statusOf(world)
-  return other === undefined ? unhealthyReason(world, members.length) : `${other.name} runs ${other.image}`
+  const { members = [] } = await statusOf(context)
+  return other === undefined ? unhealthyReason(context, members.length) : `${other.name} runs ${other.image}`
 }
 
 /**
@@ -61,16 +61,16 @@ const checkImage = (world: ScenarioContext, tag: string) => async (): Promise<st
  * what is still outstanding, or undefined when the update is complete.
  */
 export async function roll(
-  world: ScenarioContext,
+  context: ScenarioContext,
   what: string,
   act: () => Promise<void>,
   pendingReason: () => Promise<string | undefined>,
 ): Promise<void> {
-  const leader = await leaderOf(world)
+  const leader = await leaderOf(context)
   const replaced: string[] = []
-  let seen = await podsOf(world)
+  let seen = await podsOf(context)
   const follow = async (): Promise<string | undefined> => {
-    const now = await podsOf(world)
+    const now = await podsOf(context)
     const before = (name: string): string | undefined => seen.find((pod) => pod.name === name)?.uid
     for (const { name, uid } of now) if (![undefined, uid].includes(before(name))) replaced.push(name)
     // Remember pods that are briefly absent from the list.
@@ -78,7 +78,7 @@ export async function roll(
     return pendingReason()
   }
   await measureEvent(
-    world,
+    context,
     what,
     act,
     () => waitFor(`the end of ${what}`, 240, follow),
@@ -88,53 +88,65 @@ export async function roll(
     throw new Error(`the leader ${leader} was not replaced last: ${replaced.join(', ')}`)
 }
 
-export const rollOut = (world: ScenarioContext, tag: string, what: string): Promise<void> =>
-  roll(world, what, () => setSpec(world, { image: { tag } }), checkImage(world, tag))
+export const rollOut = (context: ScenarioContext, tag: string, what: string): Promise<void> =>
+  roll(context, what, () => setSpec(context, { image: { tag } }), checkImage(context, tag))
 
 export const rollout: Scenario = {
   name: 'rollout',
   what: 'a rollout to another image tag and back replaces the followers first and the leader last',
-  usual: false,
+  inDefaultTier: false,
   minutes: 6,
-  async run(world) {
-    const { tag, next } = world.target.images
-    if (next === undefined) throw new Error('this scenario needs a second image; pass --next-image REPOSITORY:TAG')
-    await rollOut(world, next, 'rolling upgrade')
-    await rollOut(world, tag, 'rollback')
+  async run(context) {
+    const { tag, next } = context.target.images
+    if (next === undefined)
+      throw new Error('this scenario needs a second image; pass --next-image REPOSITORY:TAG')
+    await rollOut(context, next, 'rolling upgrade')
+    await rollOut(context, tag, 'rollback')
   },
 }
 
-export async function helm(world: ScenarioContext, ...args: string[]): Promise<void> {
+export async function helm(context: ScenarioContext, ...args: string[]): Promise<void> {
   const whole = [...args, '--namespace', NAMESPACE]
-  const done = await world.target.helm(whole, { timeoutMs: scaledTimeout(HELM_MS) })
+  const done = await context.target.helm(whole, { timeoutMs: scaledTimeout(HELM_MS) })
   if (done.code !== 0) throw new Error(`helm ${args[0]}: ${done.err.trim() || done.out.trim().slice(-600)}`)
 }
 
 /** Installs the released chart and image, and waits until clients get responses. */
-async function installRelease(world: ScenarioContext, chart: string, tag: string): Promise<Outside> {
-  if ((await world.target.api.get('trackerclusters', NAMESPACE, CLUSTER)) !== undefined)
+async function installRelease(
+  context: ScenarioContext,
+  chart: string,
+  tag: string,
+): Promise<ExternalClients> {
+  if ((await context.target.api.get('trackerclusters', NAMESPACE, CLUSTER)) !== undefined)
     throw new Error('a TrackerCluster already exists; the upgrade scenarios need a test cluster without one')
-  await helm(world, 'install', RELEASE, chart, '--create-namespace', ...values(world, { 'image.tag': tag }))
-  const outside = await world.target.users(NAMESPACE, `${CLUSTER}-udp`, world.random.below(1 << 30))
-  world.outside = outside
-  await waitUntilHealthy(world, 3, 240)
+  await helm(
+    context,
+    'install',
+    RELEASE,
+    chart,
+    '--create-namespace',
+    ...values(context, { 'image.tag': tag }),
+  )
+  const outside = await context.target.users(NAMESPACE, `${CLUSTER}-udp`, context.random.below(1 << 30))
+  context.externalClients = outside
+  await waitUntilHealthy(context, 3, 240)
   await waitFor('the first response', 120, async () => {
-    const { answers } = await outside.report()
-    return answers === 0 ? 'no replica responds' : undefined
+    const { responses } = await outside.report()
+    return responses === 0 ? 'no replica responds' : undefined
   })
   return outside
 }
 
-const toThisTree = (world: ScenarioContext, raiseAfter: string): Promise<void> => {
+const upgradeToThisTree = (context: ScenarioContext, raiseAfter: string): Promise<void> => {
   const more = { 'cluster.options.raise-level-after': raiseAfter }
-  return helm(world, 'upgrade', RELEASE, CHART, ...values(world, more))
+  return helm(context, 'upgrade', RELEASE, CHART, ...values(context, more))
 }
 
 /** Returns the cluster version that each replica reports. */
-async function clusterVersions(world: ScenarioContext): Promise<number[]> {
+async function clusterVersions(context: ScenarioContext): Promise<number[]> {
   const all: number[] = []
-  for (const { name } of await podsOf(world)) {
-    const done = await world.target.kubectl([
+  for (const { name } of await podsOf(context)) {
+    const done = await context.target.kubectl([
       '-n',
       NAMESPACE,
       'exec',
@@ -152,9 +164,9 @@ async function clusterVersions(world: ScenarioContext): Promise<number[]> {
   return all
 }
 
-async function waitForClusterVersion(world: ScenarioContext, wanted: number): Promise<void> {
+async function waitForClusterVersion(context: ScenarioContext, wanted: number): Promise<void> {
   await waitFor(`all replicas reach cluster version ${wanted}`, 90, async () => {
-    const all = await clusterVersions(world)
+    const all = await clusterVersions(context)
     return all.every((one) => one === wanted) ? undefined : `cluster versions: ${all.join(', ')}`
   })
 }
@@ -163,72 +175,74 @@ async function waitForClusterVersion(world: ScenarioContext, wanted: number): Pr
  * Attempts a rollback after the cluster version was raised. The first downgraded replica must fail to start
  * while the others keep serving, and restoring the new tag must recover the cluster.
  */
-async function attemptLateRollback(world: ScenarioContext, older: string, tag: string): Promise<void> {
+async function attemptLateRollback(context: ScenarioContext, older: string, tag: string): Promise<void> {
   let refused: Pod | undefined
   await measureEvent(
-    world,
+    context,
     `a late rollback to ${older} fails, and ${tag} is restored`,
     async () => {
-      await setSpec(world, { image: { tag: older } })
+      await setSpec(context, { image: { tag: older } })
       await waitFor(`a replica of ${older} refuses to start`, 120, async () => {
-        refused = (await podsOf(world)).find(
+        refused = (await podsOf(context)).find(
           ({ image, restarts }) => image.endsWith(`:${older}`) && restarts > 0,
         )
         return refused === undefined ? 'no container has exited yet' : undefined
       })
-      const others = (await podsOf(world)).filter(({ name }) => name !== refused!.name)
+      const others = (await podsOf(context)).filter(({ name }) => name !== refused!.name)
       const more = others.filter(({ image }) => !image.endsWith(`:${tag}`))
       if (others.length !== 2 || more.length > 0)
-        throw new Error(`${refused!.name} failed to start, but the rollout continued: ${JSON.stringify(more)}`)
-      await setSpec(world, { image: { tag } })
+        throw new Error(
+          `${refused!.name} failed to start, but the rollout continued: ${JSON.stringify(more)}`,
+        )
+      await setSpec(context, { image: { tag } })
     },
-    () => waitFor(`all replicas at ${tag}`, 240, checkImage(world, tag)),
+    () => waitFor(`all replicas at ${tag}`, 240, checkImage(context, tag)),
     async () => `${refused!.name} refused to start`,
   )
 }
 
 /** Installs the released version, runs `go`, and waits for the cluster version to be raised. */
 async function fromRelease(
-  world: ScenarioContext,
+  context: ScenarioContext,
   go: (tag: string, older: string) => Promise<void>,
 ): Promise<void> {
-  const { tag, older } = world.target.images
+  const { tag, older } = context.target.images
   if (older === undefined) throw new Error('the image of the older version is missing; see the error above')
-  await installRelease(world, older.chart, older.tag)
+  await installRelease(context, older.chart, older.tag)
   // Accumulate some data before the upgrade.
   await sleep(3000)
   await go(tag, older.tag)
   await measureEvent(
-    world,
+    context,
     'the cluster version rises',
     async () => {},
-    () => waitForClusterVersion(world, MAX_CLUSTER_VERSION),
+    () => waitForClusterVersion(context, MAX_CLUSTER_VERSION),
   )
 }
 
-async function uninstallRelease(world: ScenarioContext): Promise<void> {
-  world.outside?.stop()
-  world.outside = undefined
-  await helm(world, 'uninstall', RELEASE, '--wait', '--timeout', '150s')
+async function uninstallRelease(context: ScenarioContext): Promise<void> {
+  context.externalClients?.stop()
+  context.externalClients = undefined
+  await helm(context, 'uninstall', RELEASE, '--wait', '--timeout', '150s')
   // Delete the CRDs only on the test cluster. On another cluster, other releases may use them.
-  if (world.target.lab === undefined) return
-  const done = await world.target.kubectl(['delete', 'crd', ...DEFINITIONS])
+  if (context.target.lab === undefined) return
+  const done = await context.target.kubectl(['delete', 'crd', ...DEFINITIONS])
   if (done.code !== 0) throw new Error(done.err.trim())
 }
 
 export const upgrade: Scenario = {
   name: 'upgrade',
   what: "a released chart and image are upgraded to this checkout's",
-  usual: true,
-  alone: true,
+  inDefaultTier: true,
+  installsOwnCluster: true,
   minutes: 8,
-  run: (world) =>
-    fromRelease(world, (tag, older) =>
+  run: (context) =>
+    fromRelease(context, (tag, older) =>
       roll(
-        world,
+        context,
         `helm upgrade from ${older} to ${tag}`,
-        () => toThisTree(world, RAISE_VERSION_AFTER),
-        checkImage(world, tag),
+        () => upgradeToThisTree(context, RAISE_VERSION_AFTER),
+        checkImage(context, tag),
       ),
     ),
   end: uninstallRelease,
@@ -237,28 +251,28 @@ export const upgrade: Scenario = {
 export const rollback: Scenario = {
   name: 'rollback',
   what: 'an upgrade is rolled back with Helm and repeated; after the cluster version rises, a rollback is refused',
-  usual: false,
-  alone: true,
+  inDefaultTier: false,
+  installsOwnCluster: true,
   minutes: 12,
-  async run(world) {
+  async run(context) {
     let kept = 0
-    await fromRelease(world, async (tag, older) => {
-      kept = (await clusterVersions(world))[0]!
+    await fromRelease(context, async (tag, older) => {
+      kept = (await clusterVersions(context))[0]!
       const keeping = `helm upgrade from ${older} to ${tag}`
-      await roll(world, keeping, () => toThisTree(world, 'never'), checkImage(world, tag))
-      await waitForClusterVersion(world, kept)
+      await roll(context, keeping, () => upgradeToThisTree(context, 'never'), checkImage(context, tag))
+      await waitForClusterVersion(context, kept)
       const back = `helm rollback to ${older}`
-      await roll(world, back, () => helm(world, 'rollback', RELEASE, '1'), checkImage(world, older))
+      await roll(context, back, () => helm(context, 'rollback', RELEASE, '1'), checkImage(context, older))
       await roll(
-        world,
+        context,
         `second upgrade to ${tag}`,
-        () => toThisTree(world, RAISE_VERSION_AFTER),
-        checkImage(world, tag),
+        () => upgradeToThisTree(context, RAISE_VERSION_AFTER),
+        checkImage(context, tag),
       )
     })
-    const { tag, older } = world.target.images
-    if (kept < MAX_CLUSTER_VERSION) await attemptLateRollback(world, older!.tag, tag)
-    else world.say(`  both versions use cluster version ${kept}, so no rollback is rejected`)
+    const { tag, older } = context.target.images
+    if (kept < MAX_CLUSTER_VERSION) await attemptLateRollback(context, older!.tag, tag)
+    else context.print(`  both versions use cluster version ${kept}, so no rollback is rejected`)
   },
   end: uninstallRelease,
 }

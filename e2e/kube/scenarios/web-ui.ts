@@ -12,7 +12,7 @@ const BROWSER_TIMEOUT_MS = 60_000
 
 /** Opens `path`, enters `secret` in the field labeled `label`, and returns the text that matches `wanted`. */
 export async function browse(
-  world: ScenarioContext,
+  context: ScenarioContext,
   path: string,
   label: string,
   secret: string,
@@ -21,8 +21,8 @@ export async function browse(
   // External hosts can reach only the cluster, so install the browser and its packages from here first.
   chromium()
   await npmPackages()
-  const { outside, env, nodeAddress } = world.target.lab!
-  const url = `https://${nodeAddress(await nodeOf(world, await leaderOf(world)))}:${HTTP_PORT}${path}`
+  const { outside, env, nodeAddress } = context.target.lab!
+  const url = `https://${nodeAddress(await nodeOf(context, await leaderOf(context)))}:${HTTP_PORT}${path}`
   const command = [...outside, process.execPath, PROGRAM, url, label, secret, wanted]
   const { code, out, err } = await runProgram(command, { env, timeoutMs: scaledTimeout(BROWSER_TIMEOUT_MS) })
   if (code !== 0) throw new Error(`${url} does not show ${wanted}: ${err.trim().slice(0, 600)}`)
@@ -32,12 +32,12 @@ export async function browse(
 export const page: Scenario = {
   name: 'page',
   what: "the cluster's web UI opens in Chromium through a node port",
-  usual: true,
-  lab: true,
+  inDefaultTier: true,
+  needsTestCluster: true,
   minutes: 3,
-  async run(world) {
-    const name = `e2e-${world.random.below(1 << 30)}`
-    const { token } = await ctl<{ token: string }>(world, 'token', 'add', name, '--role', 'reader')
-    world.say(`  the web UI shows: ${await browse(world, '/app', 'Token', token, 'leads 3 replicas')}`)
+  async run(context) {
+    const name = `e2e-${context.random.below(1 << 30)}`
+    const { token } = await ctl<{ token: string }>(context, 'token', 'add', name, '--role', 'reader')
+    context.print(`  the web UI shows: ${await browse(context, '/app', 'Token', token, 'leads 3 replicas')}`)
   },
 }

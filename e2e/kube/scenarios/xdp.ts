@@ -39,38 +39,38 @@ const [IPC_LOCK, NONE] = ['0000000000004000', '0000000000000000']
 export const xdp: Scenario = {
   name: 'xdp',
   what: "replicas serve over AF_XDP without root, bypassing their nodes' firewalls; the chart turns AF_XDP on and off",
-  usual: false,
-  lab: true,
+  inDefaultTier: false,
+  needsTestCluster: true,
   minutes: 10,
-  async run(world) {
-    const before = await memberIds(world)
-    await setXdp(world, true)
-    world.say(`  XdpReady: ${condition(await statusOf(world), 'XdpReady').message}`)
-    await assertCapabilities(world, IPC_LOCK)
-    await firewall(world, FIREWALL)
+  async run(context) {
+    const before = await memberIds(context)
+    await setXdp(context, true)
+    context.print(`  XdpReady: ${condition(await statusOf(context), 'XdpReady').message}`)
+    await assertCapabilities(context, IPC_LOCK)
+    await firewall(context, FIREWALL)
     try {
-      await assertRespondingNodes(world, 3, 'with AF_XDP, behind firewalls that drop announces')
-      await setXdp(world, false)
-      await assertCapabilities(world, NONE)
-      await assertRespondingNodes(world, 0, 'without AF_XDP, behind the same firewalls')
+      await assertRespondingNodes(context, 3, 'with AF_XDP, behind firewalls that drop announces')
+      await setXdp(context, false)
+      await assertCapabilities(context, NONE)
+      await assertRespondingNodes(context, 0, 'without AF_XDP, behind the same firewalls')
     } finally {
-      await firewall(world, 'delete table ip announces\n')
+      await firewall(context, 'delete table ip announces\n')
     }
-    await assertRespondingNodes(world, 3, 'without AF_XDP and without firewalls')
-    if ((await memberIds(world)) !== before) throw new Error('a replica lost its volume during the rollout')
+    await assertRespondingNodes(context, 3, 'without AF_XDP and without firewalls')
+    if ((await memberIds(context)) !== before) throw new Error('a replica lost its volume during the rollout')
   },
-  async end(world) {
-    await upgrade(world, 'switch back to the pod network', {}, ({ hostNetwork }) => hostNetwork !== true)
+  async end(context) {
+    await upgrade(context, 'switch back to the pod network', {}, ({ hostNetwork }) => hostNetwork !== true)
   },
 }
 
-const memberIds = async (world: ScenarioContext): Promise<string> =>
-  ((await statusOf(world)).members ?? []).map(({ id }) => id).join()
+const memberIds = async (context: ScenarioContext): Promise<string> =>
+  ((await statusOf(context)).members ?? []).map(({ id }) => id).join()
 
 /** Turns AF_XDP on or off. The replicas use the host network in both cases. */
-const setXdp = (world: ScenarioContext, on: boolean): Promise<void> =>
+const setXdp = (context: ScenarioContext, on: boolean): Promise<void> =>
   upgrade(
-    world,
+    context,
     `AF_XDP ${on ? 'on' : 'off'} by helm upgrade`,
     { 'cluster.hostNetwork': 'true', ...(on ? { 'cluster.xdp.interface': 'eth0' } : {}) },
     ({ containers }) => containers[0]!.args.includes('--udp-engine=xdp') === on,
@@ -79,32 +79,32 @@ const setXdp = (world: ScenarioContext, on: boolean): Promise<void> =>
 type PodSpec = { readonly hostNetwork?: boolean; readonly containers: readonly { args: string[] }[] }
 
 function upgrade(
-  world: ScenarioContext,
+  context: ScenarioContext,
   what: string,
   more: Record<string, string>,
   isNew: (pod: PodSpec) => boolean,
 ): Promise<void> {
   const pendingReason = async (): Promise<string | undefined> => {
     const labels = `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`
-    const pods = await world.target.api.list('pods', NAMESPACE, labels)
+    const pods = await context.target.api.list('pods', NAMESPACE, labels)
     const old = pods.find(({ spec }) => !isNew(spec as PodSpec))
     if (old !== undefined) return `${old.metadata.name} has not been replaced yet`
-    const { status, message } = condition(await statusOf(world), 'XdpReady')
+    const { status, message } = condition(await statusOf(context), 'XdpReady')
     const wanted = 'cluster.xdp.interface' in more ? 'True' : 'absent'
-    return status === wanted ? unhealthyReason(world, 3) : `XdpReady is ${status}: ${message}`
+    return status === wanted ? unhealthyReason(context, 3) : `XdpReady is ${status}: ${message}`
   }
   return roll(
-    world,
+    context,
     what,
-    () => helm(world, 'upgrade', RELEASE, CHART, ...values(world, more)),
+    () => helm(context, 'upgrade', RELEASE, CHART, ...values(context, more)),
     pendingReason,
   )
 }
 
-async function assertCapabilities(world: ScenarioContext, capabilities: string): Promise<void> {
+async function assertCapabilities(context: ScenarioContext, capabilities: string): Promise<void> {
   const wanted = `Uid: 10001 10001 10001 10001 CapPrm: ${capabilities} Seccomp: 2`
-  for (const { name } of (await statusOf(world)).members ?? []) {
-    const { out, err } = await world.target.kubectl([
+  for (const { name } of (await statusOf(context)).members ?? []) {
+    const { out, err } = await context.target.kubectl([
       '-n',
       NAMESPACE,
       'exec',
@@ -117,11 +117,11 @@ async function assertCapabilities(world: ScenarioContext, capabilities: string):
     if (out.trim().replace(/\s+/g, ' ') !== wanted)
       throw new Error(`the threads of ${name} have ${out}${err}`)
   }
-  world.say(`  every thread of every replica has ${wanted}`)
+  context.print(`  every thread of every replica has ${wanted}`)
 }
 
-async function firewall(world: ScenarioContext, rules: string): Promise<void> {
-  const { nodes, on, env } = world.target.lab!
+async function firewall(context: ScenarioContext, rules: string): Promise<void> {
+  const { nodes, on, env } = context.target.lab!
   for (const node of nodes) {
     const { code, err } = await runProgram([...on(node), 'nft', rules], { env })
     if (code !== 0) throw new Error(`the firewall of ${node}: ${err.trim()}`)
@@ -129,8 +129,8 @@ async function firewall(world: ScenarioContext, rules: string): Promise<void> {
 }
 
 /** Asserts that exactly `wanted` nodes respond to an external announce sent to the node's address. */
-async function assertRespondingNodes(world: ScenarioContext, wanted: number, when: string): Promise<void> {
-  const { nodes, nodeAddress, outside, env } = world.target.lab!
+async function assertRespondingNodes(context: ScenarioContext, wanted: number, when: string): Promise<void> {
+  const { nodes, nodeAddress, outside, env } = context.target.lab!
   const command = [...outside, process.execPath, SKEP, 'announce', '--patience=5']
   const all = await Promise.all(
     nodes.map((node) => runProgram([...command, `udp://${nodeAddress(node)}:${PORT}`], { env })),
@@ -138,5 +138,5 @@ async function assertRespondingNodes(world: ScenarioContext, wanted: number, whe
   const count = all.filter(({ code }) => code === 0).length
   const summary = `${when}, ${count} nodes respond`
   if (count !== wanted) throw new Error(`${summary}: ${all.map(({ out, err }) => out + err).join(' ')}`)
-  world.say(`  ${summary}`)
+  context.print(`  ${summary}`)
 }

@@ -3,7 +3,7 @@
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { Remote } from '@skep/testing/harness/agent-client.ts'
+import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import {
   anacrolixProgram,
@@ -12,7 +12,7 @@ import {
   webTorrentPackages,
 } from '@skep/testing/tools/packages.ts'
 
-export const OURS = 'skep'
+export const SKEP = 'skep'
 export const LIBTORRENT = 'libtorrent'
 
 export type ClientSetup = {
@@ -27,12 +27,12 @@ export type ClientSetup = {
   readonly torrents: readonly string[]
 }
 
-export type Contender = {
+export type BenchClient = {
   readonly name: string
   readonly environment?: NodeJS.ProcessEnv
   command(setup: ClientSetup): readonly string[]
   /** Log text that signals completion, for clients that do not announce it to the tracker. */
-  readonly lastWord?: string
+  readonly completionLog?: string
   /** Finishes the setup that the command line cannot express. Called after the process has started. */
   begin?(setup: ClientSetup): Promise<void>
 }
@@ -45,7 +45,7 @@ export const CONTROL_PORT_OFFSET = 10_000
  * Returns the agent of the Skep checkout at `root`. It runs on the Node.js version from that checkout's lock
  * file.
  */
-const skepOf = (name: string, root: string): Contender => ({
+const skepOf = (name: string, root: string): BenchClient => ({
   name,
   command: ({ address, port, home, folder }) => [
     ...[join(root, 'node_modules/.bin/node'), join(root, 'skep.ts'), 'agent', '--name', `bench-${port}`],
@@ -54,19 +54,19 @@ const skepOf = (name: string, root: string): Contender => ({
     ...['--dht', 'off', '--lsd', 'off'],
   ],
   async begin({ address, port, home, torrents }) {
-    const remote = await Remote.open(address, port + CONTROL_PORT_OFFSET, join(home, 'data'))
+    const remote = await AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(home, 'data'))
     for (const torrent of torrents) await remote.addSource(torrent)
     remote.close()
   },
 })
 
-async function findBeside(root: string): Promise<Contender> {
+async function findOtherCheckout(root: string): Promise<BenchClient> {
   if (!existsSync(join(root, 'node_modules/.bin/node')))
     throw new Error(`${root} is not a Skep checkout with installed packages; run npm ci there`)
-  return skepOf(`${OURS}-beside`, root)
+  return skepOf(`${SKEP}-beside`, root)
 }
 
-async function findLibtorrent(): Promise<Contender> {
+async function findLibtorrent(): Promise<BenchClient> {
   const packages = await libtorrentPackage()
   return {
     name: LIBTORRENT,
@@ -84,7 +84,7 @@ async function findLibtorrent(): Promise<Contender> {
   }
 }
 
-async function findWebTorrent(): Promise<Contender> {
+async function findWebTorrent(): Promise<BenchClient> {
   const packages = await webTorrentPackages()
   return {
     name: 'webtorrent',
@@ -102,7 +102,7 @@ async function findWebTorrent(): Promise<Contender> {
   }
 }
 
-async function findAria2(): Promise<Contender> {
+async function findAria2(): Promise<BenchClient> {
   if (!hasProgram('aria2c')) throw new Error('aria2c is not installed (Debian: apt-get install aria2)')
   return {
     name: 'aria2',
@@ -118,12 +118,12 @@ async function findAria2(): Promise<Contender> {
   }
 }
 
-async function findAnacrolix(): Promise<Contender> {
+async function findAnacrolix(): Promise<BenchClient> {
   if (!hasProgram('go')) throw new Error('Go is needed to build it, but is not installed')
   const program = await anacrolixProgram()
   return {
     name: 'anacrolix',
-    lastWord: 'downloaded ALL the torrents',
+    completionLog: 'downloaded ALL the torrents',
     // This client stores files in its working directory.
     command: ({ folder, address, port, torrents }) => [
       ...['env', `--chdir=${folder}`, program, 'download', `--addr=${address}:${port}`, '--seed'],
@@ -135,12 +135,12 @@ async function findAnacrolix(): Promise<Contender> {
   }
 }
 
-async function findRqbit(): Promise<Contender> {
+async function findRqbit(): Promise<BenchClient> {
   if (!hasProgram('cargo')) throw new Error('Cargo is needed to build it, but is not installed')
   const program = await rqbitProgram()
   return {
     name: 'rqbit',
-    lastWord: 'torrent finished downloading',
+    completionLog: 'torrent finished downloading',
     command: ({ folder, address, port, torrents }) => [
       ...[program, '--disable-dht', '--disable-lsd', '--disable-upnp-port-forward', '--ipv4-only'],
       ...['--listen-ip', address, '--listen-port', String(port), '--peer-limit', '500'],
@@ -149,8 +149,8 @@ async function findRqbit(): Promise<Contender> {
   }
 }
 
-const FINDERS: readonly [string, () => Promise<Contender>][] = [
-  [OURS, async () => skepOf(OURS, join(import.meta.dirname, '../../..'))],
+const FINDERS: readonly [string, () => Promise<BenchClient>][] = [
+  [SKEP, async () => skepOf(SKEP, join(import.meta.dirname, '../../..'))],
   [LIBTORRENT, findLibtorrent],
   ['aria2', findAria2],
   ['webtorrent', findWebTorrent],
@@ -164,19 +164,19 @@ export const CLIENT_NAMES = FINDERS.map(([name]) => name)
  * Returns the available clients, and the reasons why the others are missing. `beside` is another Skep
  * checkout to compare with.
  */
-export async function findContenders(
+export async function findClients(
   only?: readonly string[],
   beside?: string,
-): Promise<{ contenders: Contender[]; missing: string[] }> {
-  const contenders: Contender[] = []
+): Promise<{ clients: BenchClient[]; missing: string[] }> {
+  const clients: BenchClient[] = []
   const missing: string[] = []
   const finders: typeof FINDERS =
-    beside === undefined ? FINDERS : [...FINDERS, [OURS, () => findBeside(beside)]]
+    beside === undefined ? FINDERS : [...FINDERS, [SKEP, () => findOtherCheckout(beside)]]
   for (const [name, find] of finders)
     if (only?.includes(name) ?? true)
       await find().then(
-        (contender) => void contenders.push(contender),
+        (client) => void clients.push(client),
         (error: Error) => void missing.push(`${name}: ${error.message}`),
       )
-  return { contenders, missing }
+  return { clients, missing }
 }

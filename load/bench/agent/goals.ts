@@ -3,9 +3,9 @@
 
 import { median } from '../../stats/statistics.ts'
 import { type Goal, goalAtLeast, goalAtMost } from '../rivals/goals.ts'
-import { LIBTORRENT, OURS } from './clients.ts'
+import { LIBTORRENT, SKEP } from './clients.ts'
 import type { Limit } from './limits.ts'
-import type { ContenderResult, IdleRow, ShapeRow } from './measurements.ts'
+import type { ClientResult, IdleRow, ShapeRow } from './measurements.ts'
 import type { TransferResult } from './transfer.ts'
 
 export type Results = {
@@ -29,8 +29,8 @@ const MAX_IDLE_CPU_PERCENT = 0.5
 const MAX_CROWD_CPU = 1.3
 const MIN_HOSTILE_SPEED = 0.9
 
-const find = (row: ShapeRow | undefined, name: string): ContenderResult | undefined =>
-  row?.standings.find((standing) => standing.name === name && standing.failed === undefined)
+const find = (row: ShapeRow | undefined, name: string): ClientResult | undefined =>
+  row?.results.find((result) => result.name === name && result.failed === undefined)
 
 /**
  * Returns the median of the per-round ratios ours / theirs. Background load affects both runs of a round
@@ -53,7 +53,7 @@ export function ratio(
 export function agentGoals(results: Results): Goal[] {
   const list: Goal[] = []
   const vsLibtorrent = (row: ShapeRow | undefined, pick: (one: TransferResult) => number): number =>
-    ratio(row, OURS, LIBTORRENT, pick)
+    ratio(row, SKEP, LIBTORRENT, pick)
   if (results.pair !== undefined)
     list.push(
       goalAtMost(
@@ -79,23 +79,23 @@ export function agentGoals(results: Results): Goal[] {
       list.push(goalAtLeast(`${name}: speed`, speed, MIN_SPEED[key], LT))
     }
   if (results.memory !== undefined) {
-    const bytes = find(results.memory, OURS)?.medians.anonymousBytes ?? Number.NaN
+    const bytes = find(results.memory, SKEP)?.medians.anonymousBytes ?? Number.NaN
     list.push(goalAtMost('memory leeching 4 GiB', bytes / 1e6, MAX_MEMORY_MB, 'MB'))
   }
-  const idle = results.idle?.find(({ name }) => name === OURS)
+  const idle = results.idle?.find(({ name }) => name === SKEP)
   if (idle !== undefined)
     list.push(
-      goalAtMost('1,000 idle torrents: memory', idle.moreBytes / 1e6, MAX_IDLE_MB, 'MB more'),
+      goalAtMost('1,000 idle torrents: memory', idle.extraBytes / 1e6, MAX_IDLE_MB, 'MB more'),
       goalAtMost('1,000 idle torrents: CPU', idle.cores * 100, MAX_IDLE_CPU_PERCENT, '% of a core'),
     )
   if (results.crowd !== undefined) {
-    const cpu = (row: ShapeRow): number => find(row, OURS)?.medians.leecherCpu ?? Number.NaN
+    const cpu = (row: ShapeRow): number => find(row, SKEP)?.medians.leecherCpu ?? Number.NaN
     const { crowd, one } = results.crowd
     list.push(goalAtMost('200 slow peers: CPU', cpu(crowd) / cpu(one), MAX_CROWD_CPU, 'x one peer'))
   }
   const [baseline, ...disturbed] = results.hostile ?? []
   const speed = (row: ShapeRow | undefined): number =>
-    find(row, OURS)?.medians.megabytesPerSecond ?? Number.NaN
+    find(row, SKEP)?.medians.megabytesPerSecond ?? Number.NaN
   for (const row of disturbed)
     list.push(
       goalAtLeast(`${row.name}: speed`, speed(row) / speed(baseline), MIN_HOSTILE_SPEED, 'x undisturbed'),

@@ -6,7 +6,7 @@ import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { processSeconds } from '../../stats/process-cost.ts'
-import { Ballast } from './page-reserve.ts'
+import { PageReserve } from './page-reserve.ts'
 
 const BUFFER_BYTES = 1 << 20
 const BUFFERS = 1024
@@ -38,10 +38,10 @@ export async function limits(folder: string): Promise<Limit[]> {
     for (let i = 0; i < BUFFERS; i++) hash('sha1', buffer)
   })
   // Write twice and time the second write. It reuses recently freed pages, as the downloads do.
-  let file = new Ballast(folder, BUFFERS * BUFFER_BYTES)
+  let file = new PageReserve(folder, BUFFERS * BUFFER_BYTES)
   file.close()
   const writing = timed('writing a new file', () => {
-    file = new Ballast(folder, BUFFERS * BUFFER_BYTES)
+    file = new PageReserve(folder, BUFFERS * BUFFER_BYTES)
   })
   file.close()
   return [hashing, writing, ...(await tcp())]

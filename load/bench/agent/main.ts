@@ -11,7 +11,7 @@ import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.
 import { someOf } from '@skep/testing/harness/suite.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { printGoals } from '../rivals/report.ts'
-import { CLIENT_NAMES, type Contender, findContenders, LIBTORRENT, OURS } from './clients.ts'
+import { type BenchClient, CLIENT_NAMES, findClients, LIBTORRENT, SKEP } from './clients.ts'
 import { makeContent, touchMemory } from './content.ts'
 import { agentGoals, type Results } from './goals.ts'
 import { limits } from './limits.ts'
@@ -60,18 +60,21 @@ const command = newCommand(
   .option('--seed <n>', 'Seed for the order of the rounds.', wholeNumber(0), 1)
   .option('--folder <path>', 'Directory for the files. It needs twice their size.', TMPFS_DIR)
   .option('--inside', 'Internal: the process is already in its network namespace.')
-  .addHelpText('after', '\nNeeds Linux and root. Exit codes: 0 measured, 1 Skep did not finish, 64 usage error.')
+  .addHelpText(
+    'after',
+    '\nNeeds Linux and root. Exit codes: 0 measured, 1 Skep did not finish, 64 usage error.',
+  )
 
-const say = (line: string): void => void process.stderr.write(`${line}\n`)
+const print = (line: string): void => void process.stderr.write(`${line}\n`)
 
-async function measure(options: Options, contenders: readonly Contender[], folder: string): Promise<Results> {
+async function measure(options: Options, clients: readonly BenchClient[], folder: string): Promise<Results> {
   const tracker = await openTracker(BENCH_ADDRESS)
   let port = FIRST_PORT
-  const world = { folder, tracker, nextPort: () => port++ }
-  const settings: Settings = { world, rounds: options.rounds, seed: options.seed, say }
+  const context = { folder, tracker, nextPort: () => port++ }
+  const settings: Settings = { context, rounds: options.rounds, seed: options.seed, print }
   const results: Results = {}
   const rows = new Set(options.hostile === true ? (['hostile'] as const) : options.rows)
-  const main = contenders.filter(({ name }) => name.startsWith(OURS) || name === LIBTORRENT)
+  const main = clients.filter(({ name }) => name.startsWith(SKEP) || name === LIBTORRENT)
   mkdirSync(join(folder, 'content'))
   const bytes = options.size * 2 ** 20
   touchMemory(folder, rows.has('memory') ? PREFAULT_LARGE_BYTES : PREFAULT_FACTOR * bytes)
@@ -79,8 +82,7 @@ async function measure(options: Options, contenders: readonly Contender[], folde
   const shapes = { pair: ['1 to 1', 1, 1], two: ['2 to 1', 2, 1], three: ['1 to 3', 1, 3] } as const
   for (const key of ['pair', 'two', 'three'] as const) {
     const [name, seeders, leechers] = shapes[key]
-    if (rows.has(key))
-      results[key] = await shapeRow(name, contenders, content, { seeders, leechers }, settings)
+    if (rows.has(key)) results[key] = await shapeRow(name, clients, content, { seeders, leechers }, settings)
   }
   if (rows.has('hostile')) results.hostile = await hostileRows(main, content, settings)
   if (rows.has('crowd')) results.crowd = await crowdRows(main, content, settings)
@@ -94,18 +96,20 @@ async function measure(options: Options, contenders: readonly Contender[], folde
 
 async function run(options: Options): Promise<number> {
   makeNetwork()
-  const { contenders, missing } = await findContenders(options.only, options.beside)
+  const { clients, missing } = await findClients(options.only, options.beside)
   const folder = mkdtempSync(join(options.folder, 'skep-agent-'))
   let results: Results
   try {
-    results = await measure(options, contenders, folder)
+    results = await measure(options, clients, folder)
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
   const goals = agentGoals(results)
-  const text = [printAgents(results), printGoals(goals), ...missing.map((why) => `skipped: ${why}\n`)].join(
-    '',
-  )
+  const text = [
+    printAgents(results),
+    printGoals(goals),
+    ...missing.map((reason) => `skipped: ${reason}\n`),
+  ].join('')
   process.stdout.write(`\n${machine()}\n${text}`)
   const result = {
     title: 'The agent compared with other clients',
@@ -113,7 +117,7 @@ async function run(options: Options): Promise<number> {
     text,
     raw: results,
   }
-  if (options.save === true) say(`saved in ${saveResult('agent', result)}`)
+  if (options.save === true) print(`saved in ${saveResult('agent', result)}`)
   if (options.json !== undefined)
     writeFileSync(
       options.json,
@@ -121,7 +125,7 @@ async function run(options: Options): Promise<number> {
     )
   const { pair, two, three } = results
   const failed = [pair, two, three].flatMap(
-    (row) => row?.standings.filter((one) => one.name === OURS && one.failed !== undefined) ?? [],
+    (row) => row?.results.filter((one) => one.name === SKEP && one.failed !== undefined) ?? [],
   )
   return failed.length === 0 ? 0 : 1
 }
@@ -136,7 +140,7 @@ async function main(args: string[]): Promise<number> {
     return 1
   }
   // Install missing clients before entering the isolated network namespace.
-  await findContenders(options.only)
+  await findClients(options.only)
   return runInNamespaces(fileURLToPath(import.meta.url), [...args, '--inside'])
 }
 

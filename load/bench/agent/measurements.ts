@@ -7,18 +7,18 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { seeded } from '../../generator/random.ts'
 import { anonymousBytes, processSeconds } from '../../stats/process-cost.ts'
 import { median } from '../../stats/statistics.ts'
-import type { Contender } from './clients.ts'
+import type { BenchClient } from './clients.ts'
 import { type Content, makeContent } from './content.ts'
 import { type Shape, startClient, type TransferContext, type TransferResult, transfer } from './transfer.ts'
 
 export type Settings = {
-  readonly world: TransferContext
+  readonly context: TransferContext
   readonly rounds: number
   readonly seed: number
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
 }
 
-export type ContenderResult = {
+export type ClientResult = {
   readonly name: string
   readonly failed: string | undefined
   /** One result per round, or undefined for a round that failed. */
@@ -26,7 +26,7 @@ export type ContenderResult = {
   readonly medians: TransferResult
 }
 
-export type ShapeRow = { readonly name: string; readonly standings: readonly ContenderResult[] }
+export type ShapeRow = { readonly name: string; readonly results: readonly ClientResult[] }
 
 /** File size for the memory measurement. The piece size is what clients typically choose for it. */
 const LARGE_BYTES = 4 * 2 ** 30
@@ -36,9 +36,9 @@ const IDLE_BYTES = 64 * 1024
 const IDLE_SETTLE_MS = 5000
 const IDLE_MS = 20_000
 const SEEDED_MS = 180_000
-const CROWD = 200
+const SLOW_PEERS = 200
 /** Bytes per second of each slow peer. Together they match one fast peer. */
-const CROWD_RATE = 1_000_000
+const SLOW_PEER_RATE = 1_000_000
 
 const medians = (rounds: readonly TransferResult[]): TransferResult => {
   const of = (pick: (one: TransferResult) => number): number => median(rounds.map(pick))
@@ -47,61 +47,61 @@ const medians = (rounds: readonly TransferResult[]): TransferResult => {
     leecherCpu: of((one) => one.leecherCpu),
     seederCpu: of((one) => one.seederCpu),
     anonymousBytes: of((one) => one.anonymousBytes),
-    carried: of((one) => one.carried),
+    wireBytesPerByte: of((one) => one.wireBytesPerByte),
   }
 }
 
 /** Measures one transfer layout. Each round runs every client once, in random order. */
 export async function shapeRow(
   name: string,
-  contenders: readonly Contender[],
+  clients: readonly BenchClient[],
   content: Content,
   shape: Shape,
-  { world, rounds, seed, say }: Settings,
+  { context, rounds, seed, print }: Settings,
 ): Promise<ShapeRow> {
   const random = seeded(seed)
-  const results = new Map<Contender, (TransferResult | undefined)[]>(contenders.map((one) => [one, []]))
-  const failures = new Map<Contender, string>()
+  const results = new Map<BenchClient, (TransferResult | undefined)[]>(clients.map((one) => [one, []]))
+  const failures = new Map<BenchClient, string>()
   for (let round = 0; round < rounds; round++) {
-    const order = [...contenders]
+    const order = [...clients]
     for (let i = order.length - 1; i > 0; i--) {
       const j = random.below(i + 1)
       ;[order[i], order[j]] = [order[j]!, order[i]!]
     }
-    for (const contender of order) {
-      const done = await transfer(world, contender, content, shape).catch((error: Error) => {
-        failures.set(contender, error.message)
-        say(`${name}: ${contender.name} failed: ${error.message}`)
+    for (const client of order) {
+      const done = await transfer(context, client, content, shape).catch((error: Error) => {
+        failures.set(client, error.message)
+        print(`${name}: ${client.name} failed: ${error.message}`)
         return undefined
       })
-      results.get(contender)!.push(done)
+      results.get(client)!.push(done)
       if (done === undefined) continue
       const { megabytesPerSecond: speed, leecherCpu, seederCpu } = done
       const cost = `${leecherCpu.toFixed(2)} and ${seederCpu.toFixed(2)} CPU-s/GB`
-      say(`${name}, round ${round + 1} of ${rounds}: ${contender.name} ${speed.toFixed(0)} MB/s, ${cost}`)
+      print(`${name}, round ${round + 1} of ${rounds}: ${client.name} ${speed.toFixed(0)} MB/s, ${cost}`)
     }
   }
-  const standings = contenders.map((contender) => {
-    const all = results.get(contender)!
+  const standings = clients.map((client) => {
+    const all = results.get(client)!
     const succeeded = all.filter((one) => one !== undefined)
-    const failed = succeeded.length > rounds / 2 ? undefined : failures.get(contender)
-    return { name: contender.name, failed, rounds: all, medians: medians(succeeded) }
+    const failed = succeeded.length > rounds / 2 ? undefined : failures.get(client)
+    return { name: client.name, failed, rounds: all, medians: medians(succeeded) }
   })
-  return { name, standings }
+  return { name, results: standings }
 }
 
 /** Measures memory use while downloading 4 GiB, for up to three rounds. */
 export async function memoryRow(
-  contenders: readonly Contender[],
+  clients: readonly BenchClient[],
   announce: string,
   settings: Settings,
 ): Promise<ShapeRow> {
-  const folder = join(settings.world.folder, 'large')
+  const folder = join(settings.context.folder, 'large')
   mkdirSync(folder)
   try {
     const content = makeContent(folder, 'large.bin', LARGE_BYTES, LARGE_PIECE_BYTES, announce)
     const few = { ...settings, rounds: Math.min(settings.rounds, 3) }
-    return await shapeRow('leeching 4 GiB', contenders, content, { seeders: 1, leechers: 1 }, few)
+    return await shapeRow('leeching 4 GiB', clients, content, { seeders: 1, leechers: 1 }, few)
   } finally {
     rmSync(folder, { recursive: true })
   }
@@ -111,35 +111,36 @@ export type IdleRow = {
   readonly name: string
   readonly failed?: string
   /** Anonymous memory in addition to that of the same client with no torrents. */
-  readonly moreBytes: number
+  readonly extraBytes: number
   /** CPU use while idle, as a fraction of one core. */
   readonly cores: number
 }
 
 /** Measures the cost of seeding 1,000 small idle torrents. */
 export async function idleRow(
-  contenders: readonly Contender[],
+  clients: readonly BenchClient[],
   announce: string,
-  { world, say }: Settings,
+  { context, print }: Settings,
 ): Promise<IdleRow[]> {
-  const folder = join(world.folder, 'idle')
+  const folder = join(context.folder, 'idle')
   mkdirSync(folder)
   const contents = Array.from({ length: IDLE_TORRENTS }, (_, i) =>
     makeContent(folder, `idle-${i}.bin`, IDLE_BYTES, IDLE_BYTES, announce),
   )
   const rows: IdleRow[] = []
-  const watch = async (contender: Contender, some: readonly Content[]): Promise<[number, number]> => {
-    world.tracker.forget()
-    const { server, place } = await startClient(world, contender, some, {
+  const watch = async (client: BenchClient, some: readonly Content[]): Promise<[number, number]> => {
+    context.tracker.forget()
+    const { server, setAddress } = await startClient(context, client, some, {
       number: 2,
-      port: world.nextPort(),
+      port: context.nextPort(),
       folder,
     })
     try {
       const end = performance.now() + SEEDED_MS
-      while (world.tracker.seeded(place.port) < some.length) {
+      while (context.tracker.seeded(setAddress.port) < some.length) {
         if (!server.alive()) throw new Error(await server.exited)
-        if (performance.now() > end) throw new Error(`the client seeds only ${world.tracker.seeded(place.port)} of the torrents`)
+        if (performance.now() > end)
+          throw new Error(`the client seeds only ${context.tracker.seeded(setAddress.port)} of the torrents`)
         await sleep(100)
       }
       await sleep(IDLE_SETTLE_MS)
@@ -148,21 +149,21 @@ export async function idleRow(
       return [anonymousBytes(server.pid), (processSeconds(server.pid) - before) / (IDLE_MS / 1000)]
     } finally {
       await server.stop()
-      rmSync(place.home, { recursive: true, force: true })
+      rmSync(setAddress.home, { recursive: true, force: true })
     }
   }
-  for (const contender of contenders) {
-    const { name } = contender
+  for (const client of clients) {
+    const { name } = client
     try {
-      const [none] = await watch(contender, [])
-      const [many, cores] = await watch(contender, contents)
-      rows.push({ name, moreBytes: many - none, cores })
-      say(
+      const [none] = await watch(client, [])
+      const [many, cores] = await watch(client, contents)
+      rows.push({ name, extraBytes: many - none, cores })
+      print(
         `idle: ${name} ${((many - none) / 1e6).toFixed(0)} MB more, ${(cores * 100).toFixed(2)} % of a core`,
       )
     } catch (error) {
-      rows.push({ name, failed: (error as Error).message, moreBytes: Number.NaN, cores: Number.NaN })
-      say(`idle: ${name} failed: ${(error as Error).message}`)
+      rows.push({ name, failed: (error as Error).message, extraBytes: Number.NaN, cores: Number.NaN })
+      print(`idle: ${name} failed: ${(error as Error).message}`)
     }
   }
   rmSync(folder, { recursive: true })
@@ -171,18 +172,24 @@ export async function idleRow(
 
 /** Measures the same download from one fast peer and from many slow peers. */
 export async function crowdRows(
-  contenders: readonly Contender[],
+  clients: readonly BenchClient[],
   content: Content,
   settings: Settings,
 ): Promise<{ one: ShapeRow; crowd: ShapeRow }> {
   const from = (count: number, rate?: number): Shape => ({
     seeders: 0,
     leechers: 1,
-    played: [{ way: 'honest', count, ...(rate === undefined ? {} : { rate }) }],
+    simulatedPeers: [{ behavior: 'honest', count, ...(rate === undefined ? {} : { rate }) }],
   })
   return {
-    one: await shapeRow('from one peer', contenders, content, from(1), settings),
-    crowd: await shapeRow(`from ${CROWD} slow peers`, contenders, content, from(CROWD, CROWD_RATE), settings),
+    one: await shapeRow('from one peer', clients, content, from(1), settings),
+    crowd: await shapeRow(
+      `from ${SLOW_PEERS} slow peers`,
+      clients,
+      content,
+      from(SLOW_PEERS, SLOW_PEER_RATE),
+      settings,
+    ),
   }
 }
 
@@ -195,16 +202,17 @@ const HOSTILE_EACH = 3
  * behavior.
  */
 export async function hostileRows(
-  contenders: readonly Contender[],
+  clients: readonly BenchClient[],
   content: Content,
   settings: Settings,
 ): Promise<ShapeRow[]> {
-  const honest = { way: 'honest', count: 1 }
+  const honest = { behavior: 'honest', count: 1 }
   const rows: ShapeRow[] = []
-  for (const way of [undefined, ...HOSTILE]) {
-    const played = way === undefined ? [honest] : [honest, { way, count: HOSTILE_EACH }]
-    const name = way === undefined ? 'an honest peer alone' : `with ${HOSTILE_EACH} peers of type ${way}`
-    rows.push(await shapeRow(name, contenders, content, { seeders: 0, leechers: 1, played }, settings))
+  for (const behavior of [undefined, ...HOSTILE]) {
+    const simulatedPeers = behavior === undefined ? [honest] : [honest, { behavior, count: HOSTILE_EACH }]
+    const name =
+      behavior === undefined ? 'an honest peer alone' : `with ${HOSTILE_EACH} peers of type ${behavior}`
+    rows.push(await shapeRow(name, clients, content, { seeders: 0, leechers: 1, simulatedPeers }, settings))
   }
   return rows
 }

@@ -9,7 +9,7 @@ const WRITE_BYTES = 1 << 20
 /** Amount released ahead of the download. It is more than the fastest client writes between two polls. */
 const AHEAD_BYTES = 128 << 20
 
-export class Ballast {
+export class PageReserve {
   private readonly fd: number
   private readonly bytes: number
 
@@ -24,7 +24,7 @@ export class Ballast {
   }
 
   /** Shrinks the ballast to make room for `bytes` downloaded so far. */
-  giveWay(bytes: number): void {
+  shrink(bytes: number): void {
     ftruncateSync(this.fd, Math.max(0, this.bytes - bytes - AHEAD_BYTES))
   }
 

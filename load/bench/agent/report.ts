@@ -11,7 +11,7 @@ const HEAD = [
 ]
 
 function shapeTable(row: ShapeRow): string {
-  const cells = row.standings.map(({ name, failed, medians }) => {
+  const cells = row.results.map(({ name, failed, medians }) => {
     if (failed !== undefined) return [name, 'none:', failed]
     const vsLibtorrent = (pick: Parameters<typeof ratio>[3]): string =>
       name === LIBTORRENT ? '-' : fixed(ratio(row, name, LIBTORRENT, pick))
@@ -21,7 +21,7 @@ function shapeTable(row: ShapeRow): string {
       fixed(medians.leecherCpu),
       fixed(medians.seederCpu),
       fixed(medians.anonymousBytes / 1e6, 0),
-      fixed(medians.carried, 3),
+      fixed(medians.wireBytesPerByte, 3),
       vsLibtorrent((one) => one.megabytesPerSecond),
       vsLibtorrent((one) => one.leecherCpu),
       vsLibtorrent((one) => one.seederCpu),
@@ -38,9 +38,9 @@ export function printAgents(results: Results): string {
   if (results.idle !== undefined)
     text += `\n1,000 idle seeding torrents\n${table(
       ['', 'MB more', '% of a core'],
-      results.idle.map(({ name, failed, moreBytes, cores }) =>
+      results.idle.map(({ name, failed, extraBytes, cores }) =>
         failed === undefined
-          ? [name, fixed(moreBytes / 1e6, 1), fixed(cores * 100)]
+          ? [name, fixed(extraBytes / 1e6, 1), fixed(cores * 100)]
           : [name, 'none:', failed],
       ),
     )}\n`

@@ -18,9 +18,9 @@ export type BenchTracker = {
   /**
    * Adds peers that do not announce. They are returned to every leecher of the torrent. `infoHash` is in hex.
    */
-  tell(infoHash: string, peers: readonly Peer[]): void
+  addStaticPeers(infoHash: string, peers: readonly Peer[]): void
   /** Sets the address to return for the client with this port. */
-  place(port: number, address: string): void
+  setAddress(port: number, address: string): void
   /** Resolves to the `performance.now()` time of that port's first announce with `left=0`. */
   complete(port: number, infoHash: string): Promise<number>
   /** Returns the number of torrents that this port has announced as a seeder. */
@@ -70,9 +70,9 @@ export async function openTracker(address: string): Promise<BenchTracker> {
   await new Promise<void>((done) => server.listen(0, address, done))
   return {
     url: `http://${address}:${(server.address() as AddressInfo).port}/announce`,
-    tell: (infoHash, peers) =>
+    addStaticPeers: (infoHash, peers) =>
       void staticPeers.set(infoHash, [...(staticPeers.get(infoHash) ?? []), ...peers]),
-    place: (port, where) => void addresses.set(port, where),
+    setAddress: (port, where) => void addresses.set(port, where),
     complete(port, infoHash) {
       const key = `${port} ${infoHash}`
       const at = complete.get(key)

@@ -9,9 +9,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Program } from '@skep/testing/harness/processes.ts'
 import { anonymousBytes, processSeconds } from '../../stats/process-cost.ts'
 import { startServer } from '../common/pin.ts'
-import type { ClientSetup, Contender } from './clients.ts'
+import type { BenchClient, ClientSetup } from './clients.ts'
 import type { Content } from './content.ts'
-import { Ballast } from './page-reserve.ts'
+import { PageReserve } from './page-reserve.ts'
 import type { BenchTracker } from './tracker.ts'
 
 /** Traffic threshold for the start of the payload. Handshakes and bitfields are smaller. */
@@ -44,22 +44,22 @@ export type TransferResult = {
   /** Peak anonymous memory of any leecher during the download. */
   readonly anonymousBytes: number
   /** Bytes on the network per byte of content. */
-  readonly carried: number
+  readonly wireBytesPerByte: number
 }
 
 /**
  * A group of `count` simulated peers from testing/harness/peers/ that share one behavior (`way`) and one
  * process.
  */
-export type SimulatedPeers = { readonly way: string; readonly count: number; readonly rate?: number }
+export type SimulatedPeers = { readonly behavior: string; readonly count: number; readonly rate?: number }
 export type Shape = {
   readonly seeders: number
   readonly leechers: number
-  readonly played?: readonly SimulatedPeers[]
+  readonly simulatedPeers?: readonly SimulatedPeers[]
 }
 type Client = {
   readonly server: Program
-  readonly place: ClientSetup
+  readonly setAddress: ClientSetup
   /** Resolves to the time at which the client logged completion. If absent, the tracker's record is used. */
   readonly written?: Promise<number>
 }
@@ -75,32 +75,32 @@ function carriedBytes(): number {
  * while it still runs.
  */
 export async function transfer(
-  world: TransferContext,
-  contender: Contender,
+  context: TransferContext,
+  contender: BenchClient,
   content: Content,
   shape: Shape,
   inspect?: (leecher: ClientSetup) => Promise<void>,
 ): Promise<TransferResult> {
   const clients: Client[] = []
-  const start = async (number: number, seeding: boolean, port = world.nextPort()): Promise<Client> => {
+  const start = async (number: number, seeding: boolean, port = context.nextPort()): Promise<Client> => {
     const folder = seeding ? content.folder : undefined
-    const client = await startClient(world, contender, [content], { number, port, folder })
+    const client = await startClient(context, contender, [content], { number, port, folder })
     clients.push(client)
     return client
   }
   const hash = Buffer.from(content.infoHash).toString('hex')
-  world.tracker.forget()
-  const ballast = new Ballast(world.folder, content.bytes * shape.leechers)
+  context.tracker.forget()
+  const filler = new PageReserve(context.folder, content.bytes * shape.leechers)
   try {
     const seeders: Client[] = []
     for (let i = 0; i < shape.seeders; i++) seeders.push(await start(2 + i, true))
-    for (const seeder of seeders) await waitForCompletion(seeder, 'seed', SEED_MS, world, hash)
+    for (const seeder of seeders) await waitForCompletion(seeder, 'seed', SEED_MS, context, hash)
     // Simulated peers dial the first leecher, so reserve its port now.
-    const first = world.nextPort()
+    const first = context.nextPort()
     const dial = `10.99.0.${2 + shape.seeders}:${first}`
     const play = (peers: SimulatedPeers, number: number): Promise<Client> =>
-      startSimulatedPeers(world, content, { ...peers, dial, number, port: world.nextPort() })
-    const played = await Promise.all((shape.played ?? []).map(play))
+      startSimulatedPeers(context, content, { ...peers, dial, number, port: context.nextPort() })
+    const played = await Promise.all((shape.simulatedPeers ?? []).map(play))
     seeders.push(...played)
     clients.push(...played)
     const before = carriedBytes()
@@ -113,14 +113,14 @@ export async function transfer(
       await sleep(POLL_MS)
     const from = performance.now()
     const cpu = new Map(clients.map((client) => [client, processSeconds(client.server.pid)]))
-    ballast.giveWay(0)
+    filler.shrink(0)
     let memory = 0
     const watching = setInterval(() => {
-      ballast.giveWay(carriedBytes() - before)
+      filler.shrink(carriedBytes() - before)
       for (const { server } of leechers) memory = Math.max(memory, anonymousBytes(server.pid))
     }, MEMORY_POLL_MS)
     const ends = await Promise.all(
-      leechers.map((leecher) => waitForCompletion(leecher, 'finish', FINISH_MS, world, hash)),
+      leechers.map((leecher) => waitForCompletion(leecher, 'finish', FINISH_MS, context, hash)),
     ).finally(() => clearInterval(watching))
     await waitUntilIdle(clients)
     const spent = (some: readonly Client[]): number =>
@@ -131,17 +131,17 @@ export async function transfer(
       leecherCpu: spent(leechers) / gigabytes,
       seederCpu: spent(seeders) / gigabytes,
       anonymousBytes: memory,
-      carried: (carriedBytes() - before) / content.bytes / shape.leechers,
+      wireBytesPerByte: (carriedBytes() - before) / content.bytes / shape.leechers,
     }
-    for (const { place } of leechers) {
-      compare(content, place.folder)
-      await inspect?.(place)
+    for (const { setAddress } of leechers) {
+      compare(content, setAddress.folder)
+      await inspect?.(setAddress)
     }
     return result
   } finally {
-    ballast.close()
+    filler.close()
     await Promise.all(clients.map(({ server }) => server.stop()))
-    for (const { place } of clients) rmSync(place.home, { recursive: true, force: true })
+    for (const { setAddress } of clients) rmSync(setAddress.home, { recursive: true, force: true })
   }
 }
 
@@ -154,29 +154,29 @@ export type ClientSlot = {
 }
 
 export async function startClient(
-  world: TransferContext,
-  contender: Contender,
+  context: TransferContext,
+  client: BenchClient,
   contents: readonly Content[],
   { number, port, folder }: ClientSlot,
 ): Promise<Client> {
-  const home = join(world.folder, `client-${port}`)
+  const home = join(context.folder, `client-${port}`)
   const seeding = folder !== undefined
   const own = folder ?? join(home, 'content')
   for (const path of [home, own]) mkdirSync(path, { recursive: true })
   const address = `10.99.0.${number}`
   const torrents = contents.map(({ torrent, magnet }) => (seeding ? torrent : (magnet ?? torrent)))
-  const place = { address, port, home, folder: own, seeding, torrents }
-  world.tracker.place(port, address)
-  const log = join(world.folder, `${contender.name}-${port}.log`)
-  const server = startServer(contender.command(place), {
+  const setAddress = { address, port, home, folder: own, seeding, torrents }
+  context.tracker.setAddress(port, address)
+  const log = join(context.folder, `${client.name}-${port}.log`)
+  const server = startServer(client.command(setAddress), {
     log,
     cwd: home,
-    env: contender.environment,
+    env: client.environment,
   })
-  await contender.begin?.(place)
-  const { lastWord } = contender
-  if (seeding || lastWord === undefined) return { server, place }
-  return { server, place, written: written(log, lastWord, server) }
+  await client.begin?.(setAddress)
+  const { completionLog } = client
+  if (seeding || completionLog === undefined) return { server, setAddress }
+  return { server, setAddress, written: written(log, completionLog, server) }
 }
 
 async function written(log: string, word: string, server: Program): Promise<number> {
@@ -196,16 +196,16 @@ type SimulatedPeersSetup = SimulatedPeers & {
 
 /** Starts simulated peers and registers them with the tracker. Resolves once they listen. */
 export async function startSimulatedPeers(
-  world: TransferContext,
+  context: TransferContext,
   content: Content,
-  { way, count, rate, dial, number, port }: SimulatedPeersSetup,
+  { behavior, count, rate, dial, number, port }: SimulatedPeersSetup,
 ): Promise<Client> {
   const address = `10.99.${number + 1}.1`
   const peers = Array.from({ length: count }, (_, i) => ({ address: `10.99.${number + 1}.${i + 1}`, port }))
-  const home = join(world.folder, `played-${port}`)
+  const home = join(context.folder, `played-${port}`)
   mkdirSync(home)
   const config = {
-    way,
+    behavior,
     torrent: content.torrent,
     file: join(content.folder, content.name),
     listen: peers.map((peer) => `${peer.address}:${peer.port}`),
@@ -216,22 +216,22 @@ export async function startSimulatedPeers(
   const program = join(import.meta.dirname, '../../../testing/harness/peers/main.ts')
   const server = startServer([process.execPath, program, JSON.stringify(config)], { log, cwd: home })
   await server.waitForLog(/^ready/m, 60_000)
-  world.tracker.tell(Buffer.from(content.infoHash).toString('hex'), peers)
-  return { server, place: { address, port, home, folder: content.folder, seeding: true, torrents: [] } }
+  context.tracker.addStaticPeers(Buffer.from(content.infoHash).toString('hex'), peers)
+  return { server, setAddress: { address, port, home, folder: content.folder, seeding: true, torrents: [] } }
 }
 
 /** Returns the time at which the client reported completion. Rejects if it exits first or times out. */
 async function waitForCompletion(
-  { server, place, written }: Client,
+  { server, setAddress, written }: Client,
   what: string,
   milliseconds: number,
-  world: TransferContext,
+  context: TransferContext,
   hash: string,
 ): Promise<number> {
   const cancel = new AbortController()
   const timeout = sleep(milliseconds, undefined, { signal: cancel.signal }).catch(() => {})
   const at = await Promise.race([
-    written ?? world.tracker.complete(place.port, hash),
+    written ?? context.tracker.complete(setAddress.port, hash),
     server.exited,
     timeout.then(() => `did not ${what} in ${milliseconds / 1000} s`),
   ])

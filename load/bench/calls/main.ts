@@ -28,7 +28,7 @@ import {
   type Tally,
   type Target,
 } from '../http/servers.ts'
-import { CHANGES, type Watching, watching } from './watch.ts'
+import { CHANGES, type WatchCost, watching } from './watch.ts'
 
 /** Maximum CPU cost of one watcher, as a fraction of a core. */
 const WATCHING_GOAL = 0.1
@@ -249,7 +249,7 @@ async function rowsOf(
   ]
 }
 
-function report(rows: readonly Row[], watched: Watching | null, asJson: boolean): void {
+function report(rows: readonly Row[], watched: WatchCost | null, asJson: boolean): void {
   const us = rows.map(({ costs }) => median(costs))
   const ratios = [1, us[0]! / us[1]!, us[0]! / us[2]!, 1, us[3]! / us[4]!]
   /** Speed relative to ordinary HTTP announces. */

@@ -16,7 +16,7 @@ import { drive, type Target } from '../http/servers.ts'
 /** Number of swarms that change per second. */
 export const CHANGES = 1000
 
-export type Watching = {
+export type WatchCost = {
   /** Number of swarms in the table. All are watched. */
   readonly swarms: number
   /** CPU cost of the watcher, as a fraction of a core. */
@@ -50,7 +50,7 @@ class Counter {
   swarms = 0
   private rest = Buffer.alloc(0)
 
-  hear(chunk: Buffer): void {
+  onUpdate(chunk: Buffer): void {
     this.rest = Buffer.concat([this.rest, chunk])
     for (;;) {
       const end = this.rest.length < 5 ? Number.POSITIVE_INFINITY : 5 + this.rest.readUInt32BE(1)
@@ -86,7 +86,7 @@ function watch(port: number, token: string): { readonly counter: Counter; end():
     te: 'trailers',
     authorization: `Bearer ${token}`,
   })
-  stream.on('data', (chunk: Buffer) => counter.hear(chunk))
+  stream.on('data', (chunk: Buffer) => counter.onUpdate(chunk))
   stream.on('error', () => {})
   stream.end(Buffer.alloc(5))
   const end = () =>
@@ -112,7 +112,7 @@ export async function watching(
   swarms: number,
   rounds: number,
   seconds: number,
-): Promise<Watching> {
+): Promise<WatchCost> {
   const key = readFileSync(join(folder, 'data', 'network.key'), 'utf8').trim()
   const token = listingToken(key, hkdfSync)
   await joins(port, 0, swarms, 1)

@@ -38,10 +38,10 @@ export async function etcdRow(
   folder: string,
   rounds: number,
   windowMs: number,
-  say: (line: string) => void,
+  print: (line: string) => void,
 ): Promise<EtcdRow | string> {
   if (!hasProgram('etcd')) return 'etcd is not installed (Debian: apt-get install etcd-server)'
-  say("== etcd's puts")
+  print("== etcd's puts")
   const dataDir = mkdtempSync(join(folder, 'etcd-'))
   const ports: [number, number][] = []
   for (let i = 0; i < MEMBERS; i++) ports.push([await freePort(), await freePort()])
@@ -83,7 +83,7 @@ export async function etcdRow(
       p99Ms: of((r) => r.p99Ms),
       failed: rows.reduce((sum, r) => sum + r.failed, 0),
     }
-    say(`etcd: ${row.putsPerSecond.toFixed(0)} puts/s, ${row.cpuUs.toFixed(0)} us per put`)
+    print(`etcd: ${row.putsPerSecond.toFixed(0)} puts/s, ${row.cpuUs.toFixed(0)} us per put`)
     return row
   } catch (error) {
     return `etcd: ${(error as Error).message}`

@@ -5,7 +5,7 @@ import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/l
 import { Generator } from '../../generator/generator.ts'
 import { responseCount } from '../../generator/measure.ts'
 import { buildModel, type Shape } from '../../generator/model.ts'
-import type { Work } from '../../generator/sender.ts'
+import type { Workload } from '../../generator/sender.ts'
 import { defaultSources, openSources } from '../../generator/target.ts'
 import { faultsOf, newTally } from '../../generator/verify.ts'
 import { Latency } from '../../stats/latency.ts'
@@ -18,15 +18,15 @@ const CONNECT_MS = 20_000
 const PRELOAD_MS = 180_000
 /** Interval between timeout scans. */
 const SLICE_MS = 20
-const NAP_MS = 0.2
+const IDLE_SLEEP_MS = 0.2
 
-const nap = (() => {
+const idleSleep = (() => {
   const cell = new Int32Array(new SharedArrayBuffer(4))
   return (milliseconds: number): void => void Atomics.wait(cell, 0, 0, milliseconds)
 })()
 const yieldToEventLoop = (): Promise<void> => new Promise((done) => setImmediate(done))
 
-export const clusterWork = (joinsPermille: number, more: Partial<Work> = {}): Work => ({
+export const clusterWork = (joinsPermille: number, more: Partial<Workload> = {}): Workload => ({
   mix: [1, 0, 0],
   joinsPermille,
   numwant: 30,
@@ -52,11 +52,11 @@ export async function openLoads(
     const target = { address: '127.0.0.1', port: member.udpPort, family: 4 as const }
     const sources = await defaultSources(target, SOURCES)
     const model = buildModel({ ...shape, seed: seed + i })
-    const { io, homes, raw } = await openSources(target, sources, {
+    const { io, sourceLayout, raw } = await openSources(target, sources, {
       engine: 'auto',
-      answerBytes: RESPONSE_BYTES,
+      maxResponseBytes: RESPONSE_BYTES,
     })
-    const load = new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: seed + i })
+    const load = new Generator(io, model, { sourceLayout, family: 4, raw, loaded: false, seed: seed + i })
     loads.push(load)
     const missing = await load.connect(CONNECT_MS)
     if (missing > 0) throw new Error(`${member.name} did not respond to connect requests`)
@@ -73,7 +73,7 @@ export const closeLoads = (loads: readonly Generator[]): void => {
 /**
  * Runs all generators for `milliseconds` and returns the elapsed time. `work.rate` is their combined rate.
  */
-async function runLoads(loads: readonly Generator[], work: Work, milliseconds: number): Promise<number> {
+async function runLoads(loads: readonly Generator[], work: Workload, milliseconds: number): Promise<number> {
   const each = { ...work, rate: work.rate / loads.length }
   const begin = performance.now()
   const end = begin + milliseconds
@@ -91,7 +91,7 @@ async function runLoads(loads: readonly Generator[], work: Work, milliseconds: n
         now = performance.now()
       }
       if (after === before) {
-        nap(NAP_MS)
+        idleSleep(IDLE_SLEEP_MS)
         now = performance.now()
       }
     }
@@ -102,7 +102,7 @@ async function runLoads(loads: readonly Generator[], work: Work, milliseconds: n
 }
 
 export type ClusterWindow = {
-  readonly answersPerSecond: number
+  readonly responsesPerSecond: number
   readonly joinsPerSecond: number
   /** CPU microseconds of all replicas per response. `cpuUsPerJoin` is the same per join. */
   readonly cpuUs: number
@@ -112,7 +112,7 @@ export type ClusterWindow = {
   readonly p50Ms: number
   readonly p99Ms: number
   readonly loss: number
-  readonly heldBack: number
+  readonly throttled: number
   readonly faults: number
   readonly threads: Record<string, number>
 }
@@ -120,7 +120,7 @@ export type ClusterWindow = {
 export async function measureCluster(
   cluster: LocalCluster,
   loads: readonly Generator[],
-  work: Work,
+  work: Workload,
   window: { warmMs: number; ms: number },
 ): Promise<ClusterWindow> {
   const pids = pidsOf(cluster)
@@ -136,19 +136,19 @@ export async function measureCluster(
   const spent = cpuMicroseconds(pids) - cpu
   const ownSpent = process.cpuUsage(own)
   const sum = (pick: (load: Generator) => number): number => loads.reduce((all, load) => all + pick(load), 0)
-  const answers = sum((load) => responseCount(load.counts))
+  const responses = sum((load) => responseCount(load.counts))
   const joins = sum((load) => load.counts.joins)
   const latency = new Latency()
   for (const load of loads) latency.merge(load.latency)
   const threads: Record<string, number> = {}
   for (const [name, us] of cpuByThread(pids)) {
-    const each = (us - (byThread.get(name) ?? 0)) / Math.max(1, answers)
+    const each = (us - (byThread.get(name) ?? 0)) / Math.max(1, responses)
     if (each >= 0.05) threads[name] = each
   }
   return {
-    answersPerSecond: answers / seconds,
+    responsesPerSecond: responses / seconds,
     joinsPerSecond: joins / seconds,
-    cpuUs: spent / Math.max(1, answers),
+    cpuUs: spent / Math.max(1, responses),
     cpuUsPerJoin: spent / Math.max(1, joins),
     clusterCores: spent / 1e6 / seconds,
     generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
@@ -160,13 +160,17 @@ export async function measureCluster(
         1,
         sum((load) => load.counts.sent),
       ),
-    heldBack: sum((load) => load.counts.heldBack),
+    throttled: sum((load) => load.counts.throttled),
     faults: sum((load) => faultsOf(load.verifier.tally)),
     threads,
   }
 }
 
 /** Receives the outstanding responses, so that they do not spill into the next window. */
-export async function drain(loads: readonly Generator[], work: Work, milliseconds: number): Promise<void> {
+export async function drain(
+  loads: readonly Generator[],
+  work: Workload,
+  milliseconds: number,
+): Promise<void> {
   await Promise.all(loads.map((load) => load.drain(work, milliseconds)))
 }

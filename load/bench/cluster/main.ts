@@ -13,7 +13,7 @@ import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { printGoals } from '../rivals/report.ts'
 import { etcdRow } from './etcd.ts'
 import { bytesRows, type ClusterSettings, joinRows, mixRows } from './measurements.ts'
-import { moveRow, outageRow } from './outage.ts'
+import { leadershipTransferRow, outageRow } from './outage.ts'
 import { type ClusterResults, clusterGoals, printCluster } from './report.ts'
 import { transferRow } from './transfer.ts'
 
@@ -52,7 +52,11 @@ const command = newCommand(
   .option('--full', 'Transfer a snapshot of ten million peers instead of one million.')
   .option('--rounds <n>', 'Number of measurements per load.', wholeNumber(1), 5)
   .option('--kills <n>', 'Number of leader kills per heartbeat interval.', wholeNumber(1), 10)
-  .option('--keepalive <time>', 'Measure failover only at this heartbeat interval (default: 1s and 100ms).', readKeepalive)
+  .option(
+    '--keepalive <time>',
+    'Measure failover only at this heartbeat interval (default: 1s and 100ms).',
+    readKeepalive,
+  )
   .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, someOf(ROWS), [...ROWS])
   .option('--beside <tree>', 'Also measure the joins and mix rows with another Skep checkout.', (path) =>
     resolve(path),
@@ -64,14 +68,14 @@ const command = newCommand(
   .option('--priority', 'Raise the CPU priority of this session on a busy machine. Needs root.')
   .addHelpText('after', '\nExit codes: 0 measured, 1 a row could not be measured, 64 usage error.')
 
-const say = (line: string): void => void process.stderr.write(`${line}\n`)
+const print = (line: string): void => void process.stderr.write(`${line}\n`)
 
 async function run(options: Options): Promise<number> {
   const folder = mkdtempSync(join(options.folder ?? tmpdir(), 'skep-bench-cluster-'))
   const quick = options.quick === true
   const settings: ClusterSettings = {
     folder,
-    say,
+    print,
     seed: options.seed,
     replicas: 3,
     windowMs: 2000,
@@ -86,7 +90,7 @@ async function run(options: Options): Promise<number> {
   const attempts: Record<RowName, () => Promise<void>> = {
     joins: async () => void (results.joins = await joinRows(settings)),
     etcd: async () => {
-      const row = await etcdRow(folder, settings.rounds, settings.windowMs, say)
+      const row = await etcdRow(folder, settings.rounds, settings.windowMs, print)
       if (typeof row === 'string') results.missing.push(row)
       else results.etcd = row
     },
@@ -95,9 +99,9 @@ async function run(options: Options): Promise<number> {
     kills: async () => {
       for (const keepaliveMs of keepalives) results.outages.push(await outageRow(settings, keepaliveMs))
     },
-    moves: async () => void (results.moves = await moveRow(settings)),
+    moves: async () => void (results.moves = await leadershipTransferRow(settings)),
     transfer: async () => {
-      const row = await transferRow(settings.full ? MILLIONS_FULL : MILLIONS, say)
+      const row = await transferRow(settings.full ? MILLIONS_FULL : MILLIONS, print)
       if (typeof row === 'string') throw new Error(row)
       results.transfer = row
     },
@@ -109,14 +113,14 @@ async function run(options: Options): Promise<number> {
       await attempts[name]().catch((error: Error) => {
         failed++
         results.missing.push(`${name}: ${error.message}`)
-        say(`${name} FAILED: ${error.message}`)
+        print(`${name} FAILED: ${error.message}`)
       })
     }
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
   const goals = clusterGoals(results)
-  const missing = results.missing.map((why) => `skipped: ${why}\n`).join('')
+  const missing = results.missing.map((reason) => `skipped: ${reason}\n`).join('')
   const text = `${printCluster(results)}${printGoals(goals)}${missing}`
   process.stdout.write(`\n${machine()}\n${text}`)
   const result = {
@@ -125,7 +129,7 @@ async function run(options: Options): Promise<number> {
     text,
     raw: results,
   }
-  if (options.save === true) say(`saved in ${saveResult('cluster', result)}`)
+  if (options.save === true) print(`saved in ${saveResult('cluster', result)}`)
   if (options.json !== undefined)
     writeFileSync(
       options.json,

@@ -5,7 +5,7 @@ import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/l
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import type { Generator } from '../../generator/generator.ts'
 import type { Shape } from '../../generator/model.ts'
-import type { Work } from '../../generator/sender.ts'
+import type { Workload } from '../../generator/sender.ts'
 import { median } from '../../stats/statistics.ts'
 import { type ClusterWindow, closeLoads, clusterWork, drain, measureCluster, openLoads } from './load.ts'
 import { metricOf, openCluster } from './replicas.ts'
@@ -21,7 +21,7 @@ export type ClusterSettings = {
   readonly full: boolean
   /** Another Skep checkout, with its dependencies installed, that is measured alternately with this one. */
   readonly beside?: string | undefined
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
 }
 
 export type LoadRow = Omit<ClusterWindow, 'threads'> & {
@@ -43,7 +43,7 @@ const RATE_BURST = 8
 const MIX_RATE = 60_000
 const MIX_WINDOW = 64
 /** Per 100 requests: 95 refreshes, 4 joins and 1 scrape. */
-const MIX: Partial<Work> = { mix: [99, 1, 0], joinsPermille: 40 }
+const MIX: Partial<Workload> = { mix: [99, 1, 0], joinsPermille: 40 }
 const BYTES_RATE = 20_000
 /** A large log size, so that no snapshot truncates the log while its growth is measured. */
 const LONG_LOG = ['--snapshot-log-size', '8GiB']
@@ -54,7 +54,7 @@ const medianRow = (name: string, rounds: readonly ClusterWindow[]): LoadRow => {
   return {
     name,
     rounds,
-    answersPerSecond: of((w) => w.answersPerSecond),
+    responsesPerSecond: of((w) => w.responsesPerSecond),
     joinsPerSecond: of((w) => w.joinsPerSecond),
     cpuUs: of((w) => w.cpuUs),
     cpuUsPerJoin: of((w) => w.cpuUsPerJoin),
@@ -63,20 +63,22 @@ const medianRow = (name: string, rounds: readonly ClusterWindow[]): LoadRow => {
     p50Ms: of((w) => w.p50Ms),
     p99Ms: of((w) => w.p99Ms),
     loss: of((w) => w.loss),
-    heldBack: rounds.reduce((sum, w) => sum + w.heldBack, 0),
+    throttled: rounds.reduce((sum, w) => sum + w.throttled, 0),
     faults: rounds.reduce((sum, w) => sum + w.faults, 0),
     threads: rounds.at(-1)?.threads ?? {},
   }
 }
 
 /** Runs an unmeasured window in which every response is verified. Throws if any is wrong. */
-async function verified(cluster: LocalCluster, loads: readonly Generator[], work: Work): Promise<void> {
+async function verified(cluster: LocalCluster, loads: readonly Generator[], work: Workload): Promise<void> {
   const window = await measureCluster(cluster, loads, { ...work, verify: true }, { warmMs: 0, ms: 1000 })
   await drain(loads, work, 2000)
   if (window.faults === 0) return
   const kinds = loads.flatMap((load) => Object.entries(load.verifier.tally).filter(([, count]) => count > 0))
   const texts = loads.flatMap((load) => [...load.errorTexts.keys()])
-  throw new Error(`wrong responses: ${kinds.map(([kind, n]) => `${kind} ${n}`).join(', ')} ${texts.join('; ')}`)
+  throw new Error(
+    `wrong responses: ${kinds.map(([kind, n]) => `${kind} ${n}`).join(', ')} ${texts.join('; ')}`,
+  )
 }
 
 type Side = { readonly cluster: LocalCluster; readonly loads: Generator[] }
@@ -112,7 +114,7 @@ async function withSides<T>(
 async function measureAlternately(
   name: string,
   sides: readonly Side[],
-  work: Work,
+  work: Workload,
   settings: ClusterSettings,
 ): Promise<LoadRow[]> {
   const all = sides.map((side) => ({ ...side, rounds: [] as ClusterWindow[] }))
@@ -122,7 +124,7 @@ async function measureAlternately(
       await drain(loads, work, 2000)
     }
   const rows = all.map(({ rounds }) => medianRow(name, rounds))
-  settings.say(`${name}: ${rows.map(({ cpuUs }) => cpuUs.toFixed(1)).join(', ')} us per response`)
+  settings.print(`${name}: ${rows.map(({ cpuUs }) => cpuUs.toFixed(1)).join(', ')} us per response`)
   return rows
 }
 
@@ -139,7 +141,7 @@ async function leaderAlone({ cluster, loads }: Side): Promise<Side> {
  * `maxRows` limits the number of rows.
  */
 export function joinRows(settings: ClusterSettings, maxRows = 4): Promise<LoadRow[]> {
-  settings.say('== joins of new peers, each committed before its response')
+  settings.print('== joins of new peers, each committed before its response')
   const saturated = clusterWork(1000, { window: SATURATED_WINDOW })
   const fixed = { ...saturated, window: RATE_WINDOW, burst: RATE_BURST, rate: HALF_RATE }
   const measure = async (sides: readonly Side[]): Promise<LoadRow[]> => {
@@ -171,7 +173,7 @@ export type MixRow = {
 
 /** Measures the mixed workload on the cluster and on a single replica, alternately. */
 export function mixRows(settings: ClusterSettings): Promise<MixRow[]> {
-  settings.say('== mix of refreshes, joins and scrapes, compared with a single replica')
+  settings.print('== mix of refreshes, joins and scrapes, compared with a single replica')
   const closed = clusterWork(0, { ...MIX, window: MIX_WINDOW })
   const fixed = { ...closed, window: RATE_WINDOW, burst: RATE_BURST, rate: MIX_RATE }
   const measure = async (sides: readonly Side[]): Promise<MixRow[]> => {
@@ -211,14 +213,14 @@ async function readCounters(leader: LocalReplica): Promise<Counters> {
 
 /** Measures the bytes that a change and a refresh add to the log and to each of the leader's links. */
 export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> {
-  settings.say('== bytes in the log and on the links')
+  settings.print('== bytes in the log and on the links')
   const cluster = await openCluster(settings.folder, settings.replicas, LONG_LOG)
   const loads: Generator[] = []
   try {
     loads.push(...(await openLoads(cluster.replicas, LARGE, settings.seed)))
     const leader = await cluster.leader()
     const leaderLoads = [loads[cluster.replicas.indexOf(leader)]!]
-    const paced = (joinsPermille: number): Work =>
+    const paced = (joinsPermille: number): Workload =>
       clusterWork(joinsPermille, { rate: BYTES_RATE, window: RATE_WINDOW, burst: RATE_BURST })
     const rows: BytesRow[] = []
     for (const [name, some, work, what] of [
@@ -242,7 +244,7 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
         logBytes: (after.log - before.log) / count,
         linkBytes: (after.link - before.link) / count / links,
       })
-      settings.say(
+      settings.print(
         `${name}: ${rows.at(-1)!.logBytes.toFixed(1)} bytes in the log, ${rows.at(-1)!.linkBytes.toFixed(1)} bytes per link`,
       )
     }

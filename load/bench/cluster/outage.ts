@@ -27,14 +27,14 @@ const RESPONSE_TIMEOUT_MS = 6000
 /** The cluster has recovered once every survivor has responded promptly to joins for this long. */
 const RECOVERED_MS = 500
 const MAX_OUTAGE_MS = 30_000
-const CALM_MS = 1000
-const MOVE_MS = 1500
+const BASELINE_MS = 1000
+const LEADERSHIP_TRANSFER_MS = 1500
 
-type ProbeRequest = { readonly join: boolean; readonly sentMs: number; answeredMs: number }
+type ProbeRequest = { readonly join: boolean; readonly sentMs: number; respondedMs: number }
 type MemberProbe = {
   readonly member: LocalReplica
   readonly sockets: readonly Socket[]
-  readonly asked: Map<number, ProbeRequest>
+  readonly requested: Map<number, ProbeRequest>
   all: ProbeRequest[]
   id: bigint
   idAtMs: number
@@ -42,7 +42,7 @@ type MemberProbe = {
 
 /** Sends requests to every member continuously, and records their times. */
 class Probe {
-  readonly ways: MemberProbe[] = []
+  readonly probes: MemberProbe[] = []
   private readonly run = Math.floor(Math.random() * 2 ** 32)
   private transaction = 0
   private timer: NodeJS.Timeout | undefined
@@ -51,7 +51,14 @@ class Probe {
   async start(members: readonly LocalReplica[]): Promise<void> {
     for (const member of members) {
       const sockets = Array.from({ length: SOCKETS }, () => createSocket('udp4'))
-      const target: MemberProbe = { member, sockets, asked: new Map(), all: [], id: 0n, idAtMs: -Infinity }
+      const target: MemberProbe = {
+        member,
+        sockets,
+        requested: new Map(),
+        all: [],
+        id: 0n,
+        idAtMs: -Infinity,
+      }
       for (const socket of sockets) {
         socket.bind(0, HOST)
         await once(socket, 'listening')
@@ -59,7 +66,7 @@ class Probe {
         socket.on('message', (bytes) => this.onResponse(target, bytes))
         socket.setRecvBufferSize(BUFFER_BYTES)
       }
-      this.ways.push(target)
+      this.probes.push(target)
     }
     this.dueMs = performance.now()
     this.timer = setInterval(() => this.tick(), INTERVAL_MS)
@@ -67,21 +74,22 @@ class Probe {
 
   stop(): void {
     clearInterval(this.timer)
-    for (const { sockets } of this.ways) for (const socket of sockets) socket.close()
+    for (const { sockets } of this.probes) for (const socket of sockets) socket.close()
   }
 
-  way(member: LocalReplica): MemberProbe {
-    return this.ways.find((target) => target.member === member)!
+  behavior(member: LocalReplica): MemberProbe {
+    return this.probes.find((target) => target.member === member)!
   }
 
   forget(): void {
-    for (const target of this.ways) target.all = []
+    for (const target of this.probes) target.all = []
   }
 
   private tick(): void {
     const now = performance.now()
     this.dueMs = Math.max(this.dueMs, now - 20)
-    for (; this.dueMs <= now; this.dueMs += INTERVAL_MS) for (const target of this.ways) this.one(target, now)
+    for (; this.dueMs <= now; this.dueMs += INTERVAL_MS)
+      for (const target of this.probes) this.one(target, now)
   }
 
   private one(target: MemberProbe, now: number): void {
@@ -90,12 +98,12 @@ class Probe {
     const send = (bytes: Uint8Array): void => socket.send(bytes, target.member.udpPort, HOST)
     // A connection ID is valid at every replica and these sockets share one address, so one ID serves them
     // all.
-    if (now - target.idAtMs > ID_RENEW_MS && transactionId % 16 < this.ways.length)
+    if (now - target.idAtMs > ID_RENEW_MS && transactionId % 16 < this.probes.length)
       send(encodeRequest({ kind: 'connect', transactionId }))
     if (target.id === 0n) return
     const join = transactionId % 2 === 0
-    const asked: ProbeRequest = { join, sentMs: now, answeredMs: Number.NaN }
-    target.asked.set(transactionId, asked)
+    const asked: ProbeRequest = { join, sentMs: now, respondedMs: Number.NaN }
+    target.requested.set(transactionId, asked)
     target.all.push(asked)
     const infoHash = Buffer.alloc(20, 0x5c)
     infoHash.writeUInt32BE(this.run, 0)
@@ -127,26 +135,26 @@ class Probe {
     const response = decodeUdpResponse(bytes, 4)
     const now = performance.now()
     if (response.kind === 'connect') {
-      for (const each of this.ways) {
+      for (const each of this.probes) {
         each.id = response.connectionId
         each.idAtMs = now
       }
       return
     }
     if (response.kind !== 'announce' && response.kind !== 'scrape') return
-    const asked = target.asked.get(response.transactionId >>> 0)
+    const asked = target.requested.get(response.transactionId >>> 0)
     if (asked === undefined) return
-    asked.answeredMs = now
-    target.asked.delete(response.transactionId >>> 0)
-    for (const [number, old] of target.asked) {
+    asked.respondedMs = now
+    target.requested.delete(response.transactionId >>> 0)
+    for (const [number, old] of target.requested) {
       if (now - old.sentMs < 2 * RESPONSE_TIMEOUT_MS) break
-      target.asked.delete(number)
+      target.requested.delete(number)
     }
   }
 }
 
 /** Returns the longest gap between responses from `fromMs` to `toMs`. */
-export function longestSilence(answeredMs: readonly number[], fromMs: number, toMs: number): number {
+export function longestGap(answeredMs: readonly number[], fromMs: number, toMs: number): number {
   const inside = answeredMs.filter((at) => at > fromMs && at < toMs).sort((a, b) => a - b)
   let last = fromMs
   let longest = 0
@@ -164,42 +172,42 @@ export type OutageRow = {
    * For each kill, the longest gap between responses at any survivor, in milliseconds. `joinsSilentMs` counts
    * only joins.
    */
-  readonly silentMs: readonly number[]
-  readonly joinsSilentMs: readonly number[]
+  readonly outageMs: readonly number[]
+  readonly joinOutageMs: readonly number[]
   readonly unanswered: number
   /** Number of requests sent to the survivors during all outages. */
-  readonly asked: number
+  readonly requested: number
 }
 
 /** Kills the leader repeatedly. The killed replica is restarted before the next kill. */
 export async function outageRow(settings: ClusterSettings, keepaliveMs: number): Promise<OutageRow> {
-  settings.say(`== kill -9 of the leader, keepalive ${keepaliveMs} ms`)
+  settings.print(`== kill -9 of the leader, keepalive ${keepaliveMs} ms`)
   const cluster = await openCluster(settings.folder, settings.replicas, [
     ...['--keepalive', `${keepaliveMs}ms`],
   ])
   const probe = new Probe()
-  const [silentMs, joinsSilentMs]: [number[], number[]] = [[], []]
-  let [unanswered, asked] = [0, 0]
+  const [outageMs, joinOutageMs]: [number[], number[]] = [[], []]
+  let [unanswered, requested] = [0, 0]
   try {
     await probe.start(cluster.replicas)
-    await sleep(CALM_MS)
+    await sleep(BASELINE_MS)
     for (let kill = 0; kill < settings.kills; kill++) {
       const leader = await cluster.leader()
       probe.forget()
       await sleep(200)
       const survivors = cluster.replicas
         .filter((member) => member !== leader)
-        .map((member) => probe.way(member))
+        .map((member) => probe.behavior(member))
       const killedMs = performance.now()
       process.kill(leader.program.pid, 'SIGKILL')
       const recoveredMs = await waitForRecovery(survivors, killedMs)
       const times = (target: MemberProbe, join: boolean): number[] =>
-        target.all.filter((one) => one.answeredMs > 0 && (one.join || !join)).map((one) => one.answeredMs)
-      silentMs.push(
-        Math.max(...survivors.map((target) => longestSilence(times(target, false), killedMs, recoveredMs))),
+        target.all.filter((one) => one.respondedMs > 0 && (one.join || !join)).map((one) => one.respondedMs)
+      outageMs.push(
+        Math.max(...survivors.map((target) => longestGap(times(target, false), killedMs, recoveredMs))),
       )
-      joinsSilentMs.push(
-        Math.max(...survivors.map((target) => longestSilence(times(target, true), killedMs, recoveredMs))),
+      joinOutageMs.push(
+        Math.max(...survivors.map((target) => longestGap(times(target, true), killedMs, recoveredMs))),
       )
       const during = survivors.flatMap((target) =>
         target.all.filter((one) => one.sentMs > killedMs && one.sentMs < recoveredMs),
@@ -207,15 +215,15 @@ export async function outageRow(settings: ClusterSettings, keepaliveMs: number):
       await leader.program.exited
       leader.restart()
       await cluster.ready()
-      await sleep(CALM_MS)
-      const lost = during.filter((one) => Number.isNaN(one.answeredMs)).length
+      await sleep(BASELINE_MS)
+      const lost = during.filter((one) => Number.isNaN(one.respondedMs)).length
       unanswered += lost
-      asked += during.length
-      settings.say(
-        `kill ${kill + 1} of ${settings.kills} (${leader.name}): ${joinsSilentMs.at(-1)!.toFixed(0)} ms without joins, ${silentMs.at(-1)!.toFixed(0)} ms without responses, ${lost} requests lost`,
+      requested += during.length
+      settings.print(
+        `kill ${kill + 1} of ${settings.kills} (${leader.name}): ${joinOutageMs.at(-1)!.toFixed(0)} ms without joins, ${outageMs.at(-1)!.toFixed(0)} ms without responses, ${lost} requests lost`,
       )
     }
-    return { keepaliveMs, kills: settings.kills, silentMs, joinsSilentMs, unanswered, asked }
+    return { keepaliveMs, kills: settings.kills, outageMs, joinOutageMs, unanswered, requested }
   } finally {
     probe.stop()
     await cluster.stop()
@@ -233,7 +241,7 @@ async function waitForRecovery(survivors: readonly MemberProbe[], killedMs: numb
       const joins = target.all.filter(
         (one) => one.join && one.sentMs > now - RECOVERED_MS && one.sentMs < now - 100,
       )
-      const quick = joins.length > 20 && joins.every((one) => one.answeredMs - one.sentMs < RECOVERED_MS / 2)
+      const quick = joins.length > 20 && joins.every((one) => one.respondedMs - one.sentMs < RECOVERED_MS / 2)
       return quick
     })
     if (recovered && now - killedMs > RECOVERED_MS * 2) return now
@@ -241,9 +249,9 @@ async function waitForRecovery(survivors: readonly MemberProbe[], killedMs: numb
   }
 }
 
-export type MoveRow = {
+export type LeadershipTransferRow = {
   readonly moves: number
-  readonly asked: number
+  readonly requested: number
   readonly unanswered: number
   /**
    * For each transfer, the highest latency minus the highest in an equally long period before it, in
@@ -252,47 +260,55 @@ export type MoveRow = {
   readonly addedMs: readonly number[]
   readonly longestMs: readonly number[]
   /** Highest latency in the period before each transfer. */
-  readonly quietMs: readonly number[]
+  readonly baselineMs: readonly number[]
 }
 
 /** Measures planned leadership transfers under load. */
-export async function moveRow(settings: ClusterSettings): Promise<MoveRow> {
-  settings.say('== planned leadership transfer')
+export async function leadershipTransferRow(settings: ClusterSettings): Promise<LeadershipTransferRow> {
+  settings.print('== planned leadership transfer')
   const cluster: LocalCluster = await openCluster(settings.folder, settings.replicas)
   const probe = new Probe()
-  const [addedMs, longestMs, quietMs]: [number[], number[], number[]] = [[], [], []]
-  let [asked, unanswered] = [0, 0]
+  const [addedMs, longestMs, baselineMs]: [number[], number[], number[]] = [[], [], []]
+  let [requested, unanswered] = [0, 0]
   try {
     await probe.start(cluster.replicas)
-    await sleep(CALM_MS)
+    await sleep(BASELINE_MS)
     for (let move = 0; move < settings.moves; move++) {
       const leader = await cluster.leader()
       const others = cluster.replicas.filter((member) => member !== leader)
       const to = others[move % others.length]!
       probe.forget()
-      await sleep(MOVE_MS)
+      await sleep(LEADERSHIP_TRANSFER_MS)
       const startMs = performance.now()
       await leader.control('TransferLeadership', { member: to.name })
-      await sleep(MOVE_MS)
+      await sleep(LEADERSHIP_TRANSFER_MS)
       if ((await cluster.leader()) !== to) throw new Error(`${to.name} is not the leader after the transfer`)
       await sleep(RESPONSE_TIMEOUT_MS / 2)
-      const all = probe.ways.flatMap((target) => target.all)
+      const all = probe.probes.flatMap((target) => target.all)
       const waits = (fromMs: number): number[] =>
         all
-          .filter((one) => one.sentMs >= fromMs && one.sentMs < fromMs + MOVE_MS && one.answeredMs > 0)
-          .map((one) => one.answeredMs - one.sentMs)
-      const [quiet, moving] = [Math.max(...waits(startMs - MOVE_MS)), Math.max(...waits(startMs))]
-      const during = all.filter((one) => one.sentMs >= startMs && one.sentMs < startMs + MOVE_MS)
-      asked += during.length
-      unanswered += during.filter((one) => Number.isNaN(one.answeredMs)).length
+          .filter(
+            (one) =>
+              one.sentMs >= fromMs && one.sentMs < fromMs + LEADERSHIP_TRANSFER_MS && one.respondedMs > 0,
+          )
+          .map((one) => one.respondedMs - one.sentMs)
+      const [quiet, moving] = [
+        Math.max(...waits(startMs - LEADERSHIP_TRANSFER_MS)),
+        Math.max(...waits(startMs)),
+      ]
+      const during = all.filter(
+        (one) => one.sentMs >= startMs && one.sentMs < startMs + LEADERSHIP_TRANSFER_MS,
+      )
+      requested += during.length
+      unanswered += during.filter((one) => Number.isNaN(one.respondedMs)).length
       longestMs.push(moving)
-      quietMs.push(quiet)
+      baselineMs.push(quiet)
       addedMs.push(Math.max(0, moving - quiet))
     }
-    settings.say(
+    settings.print(
       `${settings.moves} transfers: median of the max latency ${median(longestMs).toFixed(0)} ms, ${unanswered} requests lost`,
     )
-    return { moves: settings.moves, asked, unanswered, addedMs, longestMs, quietMs }
+    return { moves: settings.moves, requested, unanswered, addedMs, longestMs, baselineMs }
   } finally {
     probe.stop()
     await cluster.stop()

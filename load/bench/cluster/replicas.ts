@@ -25,7 +25,7 @@ export const openCluster = (
   root?: string,
 ): Promise<LocalCluster> =>
   LocalCluster.start(mkdtempSync(join(folder, `cluster-of-${count}-`)), count, {
-    more: [...FLAGS, ...more],
+    extraFlags: [...FLAGS, ...more],
     tree: root === undefined ? THIS_TREE : { ...THIS_TREE, root },
     detached: false,
   })

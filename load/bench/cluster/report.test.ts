@@ -4,31 +4,31 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Latency } from '../../stats/latency.ts'
-import { longestSilence } from './outage.ts'
+import { longestGap } from './outage.ts'
 import { type ClusterResults, clusterGoals, printCluster } from './report.ts'
 
 test('the longest gap includes the time before the first response and after the last', () => {
-  assert.equal(longestSilence([10, 20, 90], 0, 100), 70)
-  assert.equal(longestSilence([60, 90], 0, 100), 60)
-  assert.equal(longestSilence([10, 20], 0, 100), 80)
-  assert.equal(longestSilence([], 0, 100), 100)
-  assert.equal(longestSilence([-50, 50, 300], 0, 100), 50, 'only what lies between')
+  assert.equal(longestGap([10, 20, 90], 0, 100), 70)
+  assert.equal(longestGap([60, 90], 0, 100), 60)
+  assert.equal(longestGap([10, 20], 0, 100), 80)
+  assert.equal(longestGap([], 0, 100), 100)
+  assert.equal(longestGap([-50, 50, 300], 0, 100), 50, 'only what lies between')
 })
 
 test('the outage goal measures the gap in joins beyond the election timeout, for any keepalive', () => {
-  const row = { kills: 2, silentMs: [100, 200], unanswered: 0, asked: 900 }
+  const row = { kills: 2, outageMs: [100, 200], unanswered: 0, requested: 900 }
   const results: ClusterResults = {
     outages: [
-      { ...row, keepaliveMs: 1000, joinsSilentMs: [2050, 2099] },
-      { ...row, keepaliveMs: 100, joinsSilentMs: [250, 301] },
+      { ...row, keepaliveMs: 1000, joinOutageMs: [2050, 2099] },
+      { ...row, keepaliveMs: 100, joinOutageMs: [250, 301] },
     ],
     missing: [],
   }
   assert.deepEqual(
-    clusterGoals(results).map(({ most, met }) => ({ most, met })),
+    clusterGoals(results).map(({ max, met }) => ({ max, met })),
     [
-      { most: 100, met: true },
-      { most: 100, met: false },
+      { max: 100, met: true },
+      { max: 100, met: false },
     ],
   )
   assert.match(printCluster(results), /keepalive 100 ms +2 +200 +\d+ +301 .* 0 of 900/)
@@ -41,9 +41,9 @@ test('an unmeasured row has no goal, and a NaN result is neither met nor missed'
     megabytes: 30,
     sentMBs: Number.NaN,
     plainMBs: 100,
-    takingPauseMs: 10,
+    snapshotPauseMs: 10,
     sendingPauseMs: 60,
-    alonePauseMs: 5,
+    baselinePauseMs: 5,
     restoredSeconds: 1,
     bareTlsMBs: 70,
     bareDiskMBs: 60,

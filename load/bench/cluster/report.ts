@@ -5,7 +5,7 @@ import { fixed, short, table } from '../../stats/table.ts'
 import { type Goal, goalAtLeast, goalAtMost } from '../rivals/goals.ts'
 import type { EtcdRow } from './etcd.ts'
 import { type BytesRow, type LoadRow, type MixRow, paired } from './measurements.ts'
-import type { MoveRow, OutageRow } from './outage.ts'
+import type { LeadershipTransferRow, OutageRow } from './outage.ts'
 import type { TransferRow } from './transfer.ts'
 
 export type ClusterResults = {
@@ -14,7 +14,7 @@ export type ClusterResults = {
   mix?: MixRow[]
   bytes?: BytesRow[]
   outages: OutageRow[]
-  moves?: MoveRow
+  moves?: LeadershipTransferRow
   transfer?: TransferRow
   /** The measurements that were skipped, each with the reason. */
   missing: string[]
@@ -28,9 +28,9 @@ const MIN_TIMES_ETCD = 10
 const MIN_MIX_RATIO = 0.85
 const MAX_CHANGE_BYTES = 40
 const MAX_REFRESH_BYTES = 4
-const MISSED = 2
+const ELECTION_TIMEOUT_HEARTBEATS = 2
 const OUTAGE_BEYOND_MS = 100
-const MAX_MOVE_MS = 50
+const MAX_LEADERSHIP_TRANSFER_MS = 50
 const MIN_TRANSFER_RATIO = 0.5
 const MAX_PAUSE_MS = 50
 
@@ -73,11 +73,11 @@ export function clusterGoals(results: ClusterResults): Goal[] {
     goals.push(goalAtMost(`${name}: in the log`, logBytes, limit, 'bytes'))
     goals.push(goalAtMost(`${name}: on a link`, linkBytes, limit, 'bytes'))
   }
-  for (const { keepaliveMs, joinsSilentMs } of outages)
+  for (const { keepaliveMs, joinOutageMs } of outages)
     goals.push(
       goalAtMost(
         `leader killed, keepalive ${keepaliveMs} ms: longest outage minus the election timeout`,
-        Math.max(...joinsSilentMs) - MISSED * keepaliveMs,
+        Math.max(...joinOutageMs) - ELECTION_TIMEOUT_HEARTBEATS * keepaliveMs,
         OUTAGE_BEYOND_MS,
         'ms',
       ),
@@ -85,11 +85,16 @@ export function clusterGoals(results: ClusterResults): Goal[] {
   if (moves !== undefined) {
     goals.push(goalAtMost('leadership transfers: lost requests', moves.unanswered, 0, 'requests'))
     goals.push(
-      goalAtMost('leadership transfers: max added latency', Math.max(...moves.addedMs), MAX_MOVE_MS, 'ms'),
+      goalAtMost(
+        'leadership transfers: max added latency',
+        Math.max(...moves.addedMs),
+        MAX_LEADERSHIP_TRANSFER_MS,
+        'ms',
+      ),
     )
   }
   if (transfer !== undefined) {
-    const { millions, sentMBs, plainMBs, sendingPauseMs, takingPauseMs } = transfer
+    const { millions, sentMBs, plainMBs, sendingPauseMs, snapshotPauseMs } = transfer
     goals.push(
       goalAtLeast(
         `transfer of ${millions}M peers / a plain TCP copy`,
@@ -100,7 +105,7 @@ export function clusterGoals(results: ClusterResults): Goal[] {
     )
     goals.push(goalAtMost('transfer: longest pause while sending', sendingPauseMs, MAX_PAUSE_MS, 'ms'))
     goals.push(
-      goalAtMost('transfer: longest pause while taking the snapshot', takingPauseMs, MAX_PAUSE_MS, 'ms'),
+      goalAtMost('transfer: longest pause while taking the snapshot', snapshotPauseMs, MAX_PAUSE_MS, 'ms'),
     )
   }
   return goals
@@ -109,13 +114,13 @@ export function clusterGoals(results: ClusterResults): Goal[] {
 const loadCells = (row: LoadRow, name = row.name): string[] => [
   ...[
     name,
-    short(row.answersPerSecond),
+    short(row.responsesPerSecond),
     short(row.joinsPerSecond),
     fixed(row.cpuUs),
     fixed(row.cpuUsPerJoin),
   ],
   ...[fixed(row.clusterCores), fixed(row.generatorCores), fixed(row.p50Ms, 1), fixed(row.p99Ms, 1)],
-  ...[`${fixed(row.loss * 100, 2)} %`, short(row.heldBack)],
+  ...[`${fixed(row.loss * 100, 2)} %`, short(row.throttled)],
 ]
 const OTHER = '  the other checkout'
 const LOAD_HEAD = [
@@ -184,11 +189,11 @@ export function printCluster(results: ClusterResults): string {
           ...[
             `keepalive ${row.keepaliveMs} ms`,
             String(row.kills),
-            String(MISSED * row.keepaliveMs),
-            ...ms(row.joinsSilentMs),
-            ...ms(row.silentMs),
+            String(ELECTION_TIMEOUT_HEARTBEATS * row.keepaliveMs),
+            ...ms(row.joinOutageMs),
+            ...ms(row.outageMs),
           ],
-          `${row.unanswered} of ${row.asked}`,
+          `${row.unanswered} of ${row.requested}`,
         ]),
       ),
     )
@@ -206,8 +211,8 @@ export function printCluster(results: ClusterResults): string {
         ],
         [
           [
-            ...['planned', String(moves.moves), ...ms(moves.longestMs), ...ms(moves.quietMs)],
-            `${moves.unanswered} of ${moves.asked}`,
+            ...['planned', String(moves.moves), ...ms(moves.longestMs), ...ms(moves.baselineMs)],
+            `${moves.unanswered} of ${moves.requested}`,
           ],
         ],
       ),
@@ -261,8 +266,8 @@ const transferTable = (row: TransferRow): string =>
       [
         ...[`${row.millions}M peers`, fixed(row.megabytes, 0), fixed(row.sentMBs, 0), fixed(row.plainMBs, 0)],
         ...[fixed(row.sentMBs / row.plainMBs), fixed(row.bareTlsMBs, 0), fixed(row.bareDiskMBs, 0)],
-        ...[fixed(row.sendingPauseMs, 1), fixed(row.takingPauseMs, 1)],
-        ...[fixed(row.alonePauseMs, 1), fixed(row.restoredSeconds, 1)],
+        ...[fixed(row.sendingPauseMs, 1), fixed(row.snapshotPauseMs, 1)],
+        ...[fixed(row.baselinePauseMs, 1), fixed(row.restoredSeconds, 1)],
       ],
     ],
   )

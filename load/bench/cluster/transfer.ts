@@ -21,24 +21,24 @@ export type TransferRow = {
    * Longest event loop pause of the sender while it takes the snapshot. The next two fields are the same
    * while it sends, and with no transfer.
    */
-  readonly takingPauseMs: number
+  readonly snapshotPauseMs: number
   readonly sendingPauseMs: number
-  readonly alonePauseMs: number
+  readonly baselinePauseMs: number
   readonly restoredSeconds: number
 }
 
 export async function transferRow(
   millions: number,
-  say: (line: string) => void,
+  print: (line: string) => void,
 ): Promise<TransferRow | string> {
-  say(`== full transfer of ${millions}M peers`)
+  print(`== full transfer of ${millions}M peers`)
   const child = spawn(process.execPath, [PROGRAM, String(millions)], { stdio: ['ignore', 'pipe', 'inherit'] })
   const end = (): void => void child.kill('SIGKILL')
   process.on('exit', end)
   const lines: string[] = []
   createInterface({ input: child.stdout }).on('line', (line) => {
     lines.push(line)
-    say(`  ${line}`)
+    print(`  ${line}`)
   })
   const [code] = (await once(child, 'close')) as [number | null]
   process.off('exit', end)
@@ -55,9 +55,9 @@ export async function transferRow(
     plainMBs: median(read('plain TCP copy', speed)),
     bareTlsMBs: read('bare TLS', speed)[0] ?? Number.NaN,
     bareDiskMBs: read('bare write', speed)[0] ?? Number.NaN,
-    takingPauseMs: read('snapshot taken', pause)[0] ?? Number.NaN,
+    snapshotPauseMs: read('snapshot taken', pause)[0] ?? Number.NaN,
     sendingPauseMs: read('sent over TLS', pause)[0] ?? Number.NaN,
-    alonePauseMs: read(`${millions}M peers`, /without a transfer: ([\d.]+) ms/)[0] ?? Number.NaN,
+    baselinePauseMs: read(`${millions}M peers`, /without a transfer: ([\d.]+) ms/)[0] ?? Number.NaN,
     restoredSeconds: read('restored', seconds)[0] ?? Number.NaN,
   }
 }

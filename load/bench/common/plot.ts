@@ -5,7 +5,7 @@ export type Plot = {
   readonly title: string
   /** Label of the y axis. `across` is the label of the x axis. */
   readonly unit: string
-  readonly across: string
+  readonly xLabel: string
   /** Width of the view box. The default suits a full page width. */
   readonly width?: number
   readonly series: readonly Series[]
@@ -20,11 +20,11 @@ const [LEFT, RIGHT, TOP, BOTTOM] = [64, 16, 48, 40]
 /** Approximate character width and row height of the event labels. */
 const [LETTER, ROW] = [5.6, 13]
 /** The Okabe-Ito palette, which is colorblind-safe on light and dark backgrounds. */
-const COLOURS = ['#0072b2', '#d55e00', '#009e73', '#cc79a7', '#e69f00', '#56b4e9']
+const COLORS = ['#0072b2', '#d55e00', '#009e73', '#cc79a7', '#e69f00', '#56b4e9']
 const DASHES = ['', '6 3', '2 3', '8 3 2 3', '', '6 3']
 
 export function linePlot(plot: Plot): string {
-  const { title, unit, across, width = PAGE_WIDTH, series, log = false, marks = [] } = plot
+  const { title, unit, xLabel, width = PAGE_WIDTH, series, log = false, marks = [] } = plot
   const all = series.flatMap(({ points }) => points)
   const [first, last] = [Math.min(...all.map(([x]) => x)), Math.max(...all.map(([x]) => x))]
   const positive = all.map(([, y]) => y).filter((y) => y > 0)
@@ -49,7 +49,7 @@ export function linePlot(plot: Plot): string {
         (tick) =>
           `<text x="${fixed(x(first + tick))}" y="${HEIGHT - BOTTOM + 18}" text-anchor="middle">${short(first + tick)}</text>`,
       ),
-    `<text x="${width - RIGHT}" y="${HEIGHT - 6}" text-anchor="end">${escaped(across)}</text>`,
+    `<text x="${width - RIGHT}" y="${HEIGHT - 6}" text-anchor="end">${escaped(xLabel)}</text>`,
   ]
   /** The x position at which the last label of each row ends. */
   const ends: number[] = []
@@ -69,7 +69,7 @@ export function linePlot(plot: Plot): string {
   }
   let legend = LEFT
   for (const [i, { name, points }] of series.entries()) {
-    const style = `stroke="${COLOURS[i % COLOURS.length]}" stroke-width="2" stroke-dasharray="${DASHES[i % DASHES.length]}"`
+    const style = `stroke="${COLORS[i % COLORS.length]}" stroke-width="2" stroke-dasharray="${DASHES[i % DASHES.length]}"`
     parts.push(
       `<polyline fill="none" ${style} points="${points.map(([at, value]) => `${fixed(x(at))},${fixed(y(value))}`).join(' ')}"/>`,
       `<path d="M${legend} 32h20" ${style}/><text x="${legend + 26}" y="36">${escaped(name)}</text>`,

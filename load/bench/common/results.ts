@@ -17,7 +17,7 @@ export type Result = {
   readonly text: string
   readonly raw: object
   /** SVG images to save next to the page, by file name, such as `failure-3.svg`. */
-  readonly pictures?: Readonly<Record<string, string>>
+  readonly images?: Readonly<Record<string, string>>
 }
 
 export const machine = (): string =>
@@ -43,7 +43,7 @@ export function saveResult(name: string, result: Result, at = new Date()): strin
   const date = at.toISOString().slice(0, 10)
   const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as { version: string }
   mkdirSync(FOLDER, { recursive: true })
-  const pictures = Object.entries(result.pictures ?? {}).map(([file, svg]) => {
+  const pictures = Object.entries(result.images ?? {}).map(([file, svg]) => {
     writeFileSync(join(FOLDER, `${date}-${file}`), svg)
     return `![${file.replace(/\..*$/, '')}](${date}-${file})\n`
   })

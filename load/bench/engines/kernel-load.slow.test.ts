@@ -11,7 +11,7 @@ import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { ANNOUNCE, CONNECT, ERROR } from '@skep/wire/tracker/udp-tracker.ts'
 import { buildModel } from '../../generator/model.ts'
 import { KernelLoad } from './kernel-load.ts'
-import { type Cable, cableOf, PORT, runInClientNamespace } from './veth.ts'
+import { PORT, runInClientNamespace, type VethPair, vethPairOf } from './veth.ts'
 
 const SELF = [process.execPath, import.meta.filename]
 /** The test tracker's responses for a swarm that has one leecher. */
@@ -22,27 +22,34 @@ const RESPONSES = {
 }
 const MAX_ROUNDS = 200
 const cablesOf = (owner: string) =>
-  Object.entries(RESPONSES).map(([name, answer], i) => ({ name, answer, cable: cableOf(Number(owner), i) }))
+  Object.entries(RESPONSES).map(([name, response], i) => ({
+    name,
+    response,
+    veth: vethPairOf(Number(owner), i),
+  }))
 
-async function serve({ client, server }: Cable, { action, leechers }: typeof RESPONSES.right): Promise<void> {
+async function serve(
+  { client, server }: VethPair,
+  { action, leechers }: typeof RESPONSES.right,
+): Promise<void> {
   const socket = createSocket('udp4', (request, { address, port }) => {
-    const answer = Buffer.alloc(20)
-    answer.writeInt32BE(request.readInt32BE(8) === CONNECT ? CONNECT : action)
-    request.copy(answer, 4, 12, 16)
-    answer.writeInt32BE(leechers, 12)
-    if (address === client.address) socket.send(answer, port, address)
+    const response = Buffer.alloc(20)
+    response.writeInt32BE(request.readInt32BE(8) === CONNECT ? CONNECT : action)
+    request.copy(response, 4, 12, 16)
+    response.writeInt32BE(leechers, 12)
+    if (address === client.address) socket.send(response, port, address)
   })
   await once(socket.bind(PORT, server.address), 'listening')
 }
 
 async function runClient(owner: string): Promise<void> {
   const cables = cablesOf(owner)
-  const server = spawn('ip', ['netns', 'exec', cables[0]!.cable.server.namespace, ...SELF, 'server', owner])
+  const server = spawn('ip', ['netns', 'exec', cables[0]!.veth.server.namespace, ...SELF, 'server', owner])
   process.on('exit', () => server.kill())
   await once(server.stdout, 'data')
   const model = buildModel({ torrents: 1, peers: 1, skew: 1, seeders: 0, seed: 1 })
-  for (const { name, cable } of cables) {
-    const load = await KernelLoad.open(cable, model)
+  for (const { name, veth } of cables) {
+    const load = await KernelLoad.open(veth, model)
     let [verified, faults] = [0, 0]
     for (let n = 0; n < MAX_ROUNDS && verified + faults === 0; n++)
       ({ verified, faults } = await load.saturate(1, 20, []))
@@ -54,7 +61,7 @@ async function runClient(owner: string): Promise<void> {
 const [role, owner = ''] = process.argv.slice(2)
 if (role === 'client') await runClient(owner)
 else if (role === 'server') {
-  for (const { cable, answer } of cablesOf(owner)) await serve(cable, answer)
+  for (const { veth, response } of cablesOf(owner)) await serve(veth, response)
   process.stdout.write('ready')
 } else {
   const skip =

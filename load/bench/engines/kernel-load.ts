@@ -14,12 +14,12 @@ import { faultsOf, newTally, Swarms, Verifier } from '../../generator/verify.ts'
 import { cpuByThread } from '../../stats/process-cost.ts'
 import { FrameGenerator, type Pace } from './packet-generator.ts'
 import { FRAME_BYTES } from './programs.ts'
-import { type Cable, PORT } from './veth.ts'
+import { PORT, type VethPair } from './veth.ts'
 
 export const NUMWANT = 30
 /** Spoofed datagrams per legitimate one during a flood. */
 export const FLOOD_TIMES = 10
-const HOMES = { addresses: 1, sockets: 1 }
+const SOURCE_LAYOUT = { addresses: 1, sockets: 1 }
 /** Byte offsets of the IP header, the UDP header and the payload in a frame. */
 const [IP, UDP, BODY] = [14, 34, 42]
 /** Age at which the connection ID is renewed. BEP 15 lets a client use one for a minute. */
@@ -30,8 +30,8 @@ const MIN_FRAMES = 65_536
 
 export type KernelRound = {
   /** Legitimate announces sent per second. */
-  readonly askedPerSecond: number
-  readonly answersPerSecond: number
+  readonly requestsPerSecond: number
+  readonly responsesPerSecond: number
   readonly loss: number
   /** Server CPU microseconds per response. `threads` breaks it down by thread name. */
   readonly cpuUs: number
@@ -41,10 +41,10 @@ export type KernelRound = {
 }
 
 export class KernelLoad {
-  private readonly cable: Cable
+  private readonly veth: VethPair
   private readonly model: Model
   private readonly socket: Socket
-  private readonly card: FrameGenerator
+  private readonly frameGenerator: FrameGenerator
   private readonly verifier: Verifier
   private readonly random = seeded(1)
   private readonly frames: number
@@ -55,21 +55,21 @@ export class KernelLoad {
   private connects = 0
 
   /** Opens a load. The tracker must already know the model's peers, all at the client end's address. */
-  static async open(cable: Cable, model: Model): Promise<KernelLoad> {
+  static async open(veth: VethPair, model: Model): Promise<KernelLoad> {
     const socket = createSocket({ type: 'udp4', recvBufferSize: 4 << 20 })
-    socket.connect(PORT, cable.server.address)
+    socket.connect(PORT, veth.server.address)
     await once(socket, 'connect')
-    return new KernelLoad(cable, model, socket)
+    return new KernelLoad(veth, model, socket)
   }
 
-  private constructor(cable: Cable, model: Model, socket: Socket) {
-    this.cable = cable
+  private constructor(veth: VethPair, model: Model, socket: Socket) {
+    this.veth = veth
     this.model = model
     this.socket = socket
     this.frames = Math.ceil(Math.max(model.shape.peers, MIN_FRAMES) / (FLOOD_TIMES + 1)) * (FLOOD_TIMES + 1)
     this.order = shuffled(model.shape.peers, this.random)
-    this.card = new FrameGenerator(cable, socket.address().port, this.frames)
-    this.verifier = new Verifier(new Swarms(model, true), HOMES, 4, [parseIPv4(cable.client.address)!])
+    this.frameGenerator = new FrameGenerator(veth, socket.address().port, this.frames)
+    this.verifier = new Verifier(new Swarms(model, true), SOURCE_LAYOUT, 4, [parseIPv4(veth.client.address)!])
     socket.on('message', (response) => {
       if (response.length < 16 || response.readInt32BE(0) !== CONNECT) this.verify(response)
       else if (response.readInt32BE(4) === this.connects) socket.emit('id', response.subarray(8))
@@ -96,25 +96,25 @@ export class KernelLoad {
   private async round(pace: Pace, every: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
     if (every !== this.filled.every || performance.now() - this.filled.atMs > ID_RENEW_MS) {
       const id = await this.connect()
-      this.card.fill((frames) => this.write(frames, id, every))
+      this.frameGenerator.fill((frames) => this.write(frames, id, every))
       this.filled = { atMs: performance.now(), every }
     }
     const tally = Object.assign(this.verifier.tally, newTally())
     this.verified = 0
     const before = cpuByThread(pids)
-    this.card.send(pace, Math.floor(this.random.unit() * this.frames), ms)
+    this.frameGenerator.send(pace, Math.floor(this.random.unit() * this.frames), ms)
     const after = cpuByThread(pids)
-    const { sent, answers, others } = this.card.counted()
+    const { sent, answers: responses, others } = this.frameGenerator.counted()
     // This connect is a barrier. Its response arrives after the samples and after the tracker's backlog.
     await this.connect()
     // In a flood, ignore responses that come from a backlog afterwards. A longer flood would have lost them.
-    const received = every === 1 ? this.card.counted().answers : answers
-    const spent = [...after].map(([name, us]) => [name, (us - (before.get(name) ?? 0)) / answers] as const)
+    const received = every === 1 ? this.frameGenerator.counted().answers : responses
+    const spent = [...after].map(([name, us]) => [name, (us - (before.get(name) ?? 0)) / responses] as const)
     const [legitimateSent, seconds] = [sent / every, ms / 1000]
-    const unseen = answers > 0 && this.verified === 0 ? 1 : 0
+    const unseen = responses > 0 && this.verified === 0 ? 1 : 0
     return {
-      askedPerSecond: legitimateSent / seconds,
-      answersPerSecond: answers / seconds,
+      requestsPerSecond: legitimateSent / seconds,
+      responsesPerSecond: responses / seconds,
       loss: Math.max(0, 1 - received / legitimateSent),
       cpuUs: spent.reduce((sum, [, us]) => sum + us, 0),
       threads: Object.fromEntries(spent.filter(([, us]) => us >= 0.01)),
@@ -137,7 +137,7 @@ export class KernelLoad {
   private write(frames: Uint8Array, id: Buffer, every: number): void {
     const { model, random } = this
     const view = new DataView(frames.buffer, frames.byteOffset)
-    const head = headOf(this.cable, this.socket.address().port)
+    const head = headOf(this.veth, this.socket.address().port)
     for (let i = 0, at = 0; i < this.frames; i++, at += FRAME_BYTES) {
       const peer = this.order[i % this.order.length]!
       const torrent = model.torrentOf[peer]!
@@ -147,12 +147,12 @@ export class KernelLoad {
       // Spoof the source address. The connection ID is invalid there, and the tracker must compute it to find
       // out.
       if (i % every !== 0) view.setUint16(at + IP + 14, 0x4000 + (random.next() & 0x7fff))
-      writeAnnounce(frames, at + BODY, model, HOMES, {
+      writeAnnounce(frames, at + BODY, model, SOURCE_LAYOUT, {
         transaction: i,
         torrent,
         rank,
         event: 0,
-        want: NUMWANT,
+        numWant: NUMWANT,
         idHigh,
         idLow,
       })
@@ -187,7 +187,7 @@ function shuffled(count: number, random: Random): Uint32Array {
 }
 
 /** Returns the Ethernet, IPv4 and UDP headers, without checksums. */
-function headOf({ client, server }: Cable, port: number): Uint8Array {
+function headOf({ client, server }: VethPair, port: number): Uint8Array {
   return Uint8Array.from([
     ...Buffer.from(`${server.mac}${client.mac}`.replaceAll(':', ''), 'hex'),
     ...[8, 0, 0x45, 0, 0, FRAME_BYTES - IP, 0, 0, 0x40, 0, 64, 17, 0, 0],

@@ -17,8 +17,8 @@ import { machine, saveResult } from '../common/results.ts'
 import { baseWork } from '../rivals/setup.ts'
 import { FLOOD_TIMES, NUMWANT } from './kernel-load.ts'
 import { costTable, floodTable, type Series } from './report.ts'
-import { buildsOf, type Entrant, isTree, startEntrant } from './trackers.ts'
-import { cableOf, runInClientNamespace } from './veth.ts'
+import { buildsOf, isTree, type MeasuredServer, startMeasuredServer } from './trackers.ts'
+import { runInClientNamespace, vethPairOf } from './veth.ts'
 
 const ROWS = ['card', 'clients', 'flood']
 /** JIT warm-up before the first round, warm-up before each round, and the length of a round. */
@@ -42,7 +42,10 @@ function readEngine(name: string): string {
   throw new InvalidArgumentError('Only xdp has its own benchmark')
 }
 
-const command = newCommand('npm run bench -- engines', 'Compare the CPU time per response of sockets and AF_XDP.')
+const command = newCommand(
+  'npm run bench -- engines',
+  'Compare the CPU time per response of sockets and AF_XDP.',
+)
   .option('--rounds <n>', 'Number of interleaved rounds.', wholeNumber(1), 15)
   .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, someOf(ROWS), ROWS)
   .option('--beside <tree>', 'Also measure another Skep checkout with sockets. Repeatable.', addTree)
@@ -50,7 +53,11 @@ const command = newCommand('npm run bench -- engines', 'Compare the CPU time per
   .option('--peers <n>', 'Number of peers in the swarm table.', wholeNumber(1), 100_000)
   .option('--save', 'Save the tables and raw data in load/results.')
   .option('--udp-engine <xdp>', 'Ignored. The rivals benchmark passes this option on.', readEngine)
-  .option('--inside <pid>', "Internal: run in the client namespace of this process's veth pairs.", wholeNumber(1))
+  .option(
+    '--inside <pid>',
+    "Internal: run in the client namespace of this process's veth pairs.",
+    wholeNumber(1),
+  )
   .addHelpText(
     'after',
     '\nNeeds Linux 6.6, root, ip and ethtool.\nExit codes: 0 measured, 1 a wrong response, 64 usage error, 77 missing prerequisite.',
@@ -73,10 +80,10 @@ async function compare(options: Options, commandLine: string): Promise<number> {
   const { torrents, peers } = options
   const model = buildModel({ torrents, peers, skew: 1, seeders: 0.5, seed: 1 })
   const folder = mkdtempSync(join(tmpdir(), 'skep-engines-'))
-  const all: Entrant[] = []
+  const all: MeasuredServer[] = []
   try {
     for (const [i, build] of buildsOf(options.beside ?? []).entries()) {
-      all.push(await startEntrant(build, cableOf(options.inside!, i), model, folder))
+      all.push(await startMeasuredServer(build, vethPairOf(options.inside!, i), model, folder))
       log(`${build.name}: ready`)
     }
     process.stdout.write(`\n${machine()}\n`)
@@ -91,7 +98,7 @@ async function compare(options: Options, commandLine: string): Promise<number> {
       log(
         `saved in ${saveResult('engines', { title: 'Sockets and AF_XDP', command: commandLine, text, raw })}`,
       )
-    const rounds = rows.flatMap(({ series }) => series.flatMap((entrant) => entrant.rounds))
+    const rounds = rows.flatMap(({ series }) => series.flatMap((server) => server.rounds))
     return rounds.some(({ faults }) => faults > 0) ? 1 : 0
   } finally {
     await Promise.all(all.map(({ server }) => server.stop()))
@@ -99,7 +106,7 @@ async function compare(options: Options, commandLine: string): Promise<number> {
   }
 }
 
-async function* measureRows(all: readonly Entrant[], { rows, rounds }: Options): AsyncGenerator<Row> {
+async function* measureRows(all: readonly MeasuredServer[], { rows, rounds }: Options): AsyncGenerator<Row> {
   for (const { kernel } of all) await kernel.saturate(WINDOW, COMPILE_MS, [])
   if (rows.includes('card')) {
     const series = await interleave(all, rounds, async ({ kernel, pids }) => {
@@ -120,7 +127,7 @@ async function* measureRows(all: readonly Entrant[], { rows, rounds }: Options):
       await generator.connect(work.timeoutMs)
       const round = await measure(generator, work, { warmMs: WARM_MS, ms: ROUND_MS, pids })
       await generator.drain(work, 200)
-      return { ...round, verified: round.answers }
+      return { ...round, verified: round.responses }
     })
     yield { title: `Clients with ordinary sockets, ${rounds} rounds`, table: costTable(series), series }
   }
@@ -136,9 +143,9 @@ async function* measureRows(all: readonly Entrant[], { rows, rounds }: Options):
  * Runs `count` rounds, reversing the order each time so that drift in the machine's speed favors no build.
  */
 async function interleave<R>(
-  all: readonly Entrant[],
+  all: readonly MeasuredServer[],
   count: number,
-  round: (entrant: Entrant) => Promise<R>,
+  round: (server: MeasuredServer) => Promise<R>,
 ): Promise<Series<R>> {
   const series = all.map(({ name }) => ({ name, rounds: [] as R[] }))
   const order = [...all.keys()]

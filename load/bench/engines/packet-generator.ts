@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import { getSystemErrorName } from 'node:util'
 import { type Calls, openCalls } from '../../generator/mmsg.ts'
 import { BURST, copier, counter, FRAME_BYTES, STATE, type State, writer } from './programs.ts'
-import type { Cable } from './veth.ts'
+import type { VethPair } from './veth.ts'
 
 const [SYS_BPF, SYS_WRITE] = process.arch === 'x64' ? [321, 1] : [280, 64]
 const COMMANDS = { map: 0, lookup: 1, update: 2, program: 5, updateAll: 26, link: 28 }
@@ -42,8 +42,8 @@ export class FrameGenerator {
   private readonly socket: number
 
   /** Creates a table of `count` frames. Responses are counted on UDP port `port`. */
-  constructor({ client, feeder }: Cable, port: number, count: number) {
-    const cable = indexOf(client.device)
+  constructor({ client, feeder }: VethPair, port: number, count: number) {
+    const veth = indexOf(client.device)
     this.keys = this.calls.block(count * 4)
     for (let i = 0; i < count; i++) this.keys.words[i] = i
     this.frames = this.calls.block(count * FRAME_BYTES)
@@ -51,13 +51,13 @@ export class FrameGenerator {
     this.table = this.bpf('map', [ARRAY, 4, FRAME_BYTES, count])
     const devices = this.bpf('map', [DEVMAP, 4, 8, BURST])
     const [key, value, address] = [this.calls.block(4), this.calls.block(8), this.calls.block(20)]
-    value.words.set([cable, this.program(XDP, AT_DEVMAP, writer(this.state, this.table, count))])
+    value.words.set([veth, this.program(XDP, AT_DEVMAP, writer(this.state, this.table, count))])
     for (let i = 0; i < BURST; i++) {
       key.words[0] = i
       this.bpf('update', [devices, 0, key, value])
     }
     this.bpf('link', [this.program(XDP, AT_XDP, copier(devices)), indexOf(feeder[1]), AT_XDP])
-    this.bpf('link', [this.program(SCHED_CLS, AT_INGRESS, counter(this.state, port)), cable, AT_INGRESS])
+    this.bpf('link', [this.program(SCHED_CLS, AT_INGRESS, counter(this.state, port)), veth, AT_INGRESS])
     this.socket = this.check('socket', this.calls.libc.socket(AF_PACKET, SOCK_RAW, 0))
     address.words.set([AF_PACKET, indexOf(feeder[0])])
     this.check('bind', this.calls.libc.bind(this.socket, address.pointer, address.bytes.length))
@@ -81,9 +81,9 @@ export class FrameGenerator {
     shared.words[STATE.indexOf('last') * 2] = (first + count - 1) % count
     this.bpf('update', [this.state, 0, this.keys, shared])
     const gapMs = (BURST * 1000) / perSecond
-    const began = performance.now()
-    let [due, sent, waiting] = [began, 0, 0]
-    for (let now = began; now < began + ms; now = performance.now()) {
+    const startedAt = performance.now()
+    let [due, sent, waiting] = [startedAt, 0, 0]
+    for (let now = startedAt; now < startedAt + ms; now = performance.now()) {
       // Use table positions instead of counts, or every lost frame would shrink the window permanently.
       if (waiting >= window) waiting = (first + sent + count - 1 - this.counted().last) % count
       else if (now >= due) {
@@ -131,6 +131,8 @@ export class FrameGenerator {
 
   private check(step: string, result: number): number {
     if (result >= 0) return result
-    throw new Error(`in-kernel packet generator: ${step} failed with ${getSystemErrorName(-this.calls.errno())}`)
+    throw new Error(
+      `in-kernel packet generator: ${step} failed with ${getSystemErrorName(-this.calls.errno())}`,
+    )
   }
 }

@@ -4,7 +4,7 @@ import { median, medianInterval } from '../../stats/statistics.ts'
 import { fixed, short, table } from '../../stats/table.ts'
 import type { KernelRound } from './kernel-load.ts'
 
-type Round = Pick<KernelRound, 'answersPerSecond' | 'loss' | 'cpuUs' | 'threads' | 'verified' | 'faults'>
+type Round = Pick<KernelRound, 'responsesPerSecond' | 'loss' | 'cpuUs' | 'threads' | 'verified' | 'faults'>
 /** The rounds of each build under one load. AF_XDP is first. */
 export type Series<R = Round> = readonly { readonly name: string; readonly rounds: readonly R[] }[]
 
@@ -17,7 +17,7 @@ export function costTable(series: Series): string {
     return [
       name,
       ...[cpuUs, threadUs(rounds, 'napi/'), threadUs(rounds, 'skep-udp')].map((us) => fixed(us)),
-      ...[1e6 / cpuUs, median(rounds.map((round) => round.answersPerSecond))].map(short),
+      ...[1e6 / cpuUs, median(rounds.map((round) => round.responsesPerSecond))].map(short),
       fixed(median(rounds.map(({ loss }) => 100 * loss)), 1),
       wrongOf(rounds),
       rounds === xdp ? '' : `${fixed(median(ratios))} (${fixed(low)} to ${fixed(high)})`,
@@ -32,9 +32,9 @@ export function floodTable(series: Series<KernelRound>): string {
     const shares = rounds.map(({ loss }) => 100 * (1 - loss))
     return [
       name,
-      short(median(rounds.map((round) => round.askedPerSecond))),
+      short(median(rounds.map((round) => round.requestsPerSecond))),
       ...[median(shares), Math.min(...shares), Math.max(...shares)].map((share) => fixed(share, 1)),
-      fixed(median(rounds.map((round) => (round.cpuUs * round.answersPerSecond) / 1e6))),
+      fixed(median(rounds.map((round) => (round.cpuUs * round.responsesPerSecond) / 1e6))),
       wrongOf(rounds),
     ]
   })

@@ -13,7 +13,7 @@ import { readConfigurationReference } from '../common/checkout.ts'
 import { startServer } from '../common/pin.ts'
 import { baseWork } from '../rivals/setup.ts'
 import { KernelLoad, NUMWANT } from './kernel-load.ts'
-import { type Cable, CLIENT_CORE, PORT, pinReceiver, SERVER_CORE } from './veth.ts'
+import { CLIENT_CORE, PORT, pinReceiver, SERVER_CORE, type VethPair } from './veth.ts'
 
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
 const SOURCES = 8
@@ -35,7 +35,7 @@ const FLAGS = {
 
 type Build = { readonly name: string; readonly root: string; readonly node: string; readonly xdp: boolean }
 
-export type Entrant = {
+export type MeasuredServer = {
   readonly name: string
   readonly server: Program
   readonly generator: Generator
@@ -62,32 +62,35 @@ export const buildsOf = (trees: readonly string[]): Build[] => [
   })),
 ]
 
-export async function startEntrant(
+export async function startMeasuredServer(
   build: Build,
-  cable: Cable,
+  veth: VethPair,
   model: Model,
   folder: string,
-): Promise<Entrant> {
+): Promise<MeasuredServer> {
   const { name } = build
-  const log = join(folder, `${cable.server.device}.log`)
-  const server = startServer(commandOf(build, cable, folder), { cores: SERVER_CORE, log })
-  const target = { address: cable.server.address, port: PORT, family: 4 as const }
+  const log = join(folder, `${veth.server.device}.log`)
+  const server = startServer(commandOf(build, veth, folder), { cores: SERVER_CORE, log })
+  const target = { address: veth.server.address, port: PORT, family: 4 as const }
   const sources = await defaultSources(target, SOURCES)
-  const { io, homes, raw } = await openSources(target, sources, { engine: 'auto', answerBytes: 2048 })
-  const generator = new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: 1 })
+  const { io, sourceLayout, raw } = await openSources(target, sources, {
+    engine: 'auto',
+    maxResponseBytes: 2048,
+  })
+  const generator = new Generator(io, model, { sourceLayout, family: 4, raw, loaded: false, seed: 1 })
   const missing = await Promise.race([generator.connect(READY_MS), server.exited])
   if (missing !== 0)
     throw new Error(`${name}: ${typeof missing === 'string' ? missing : 'no response to connect requests'}`)
-  pinReceiver(cable.client, CLIENT_CORE)
-  const pids = [server.pid, pinReceiver(cable.server, SERVER_CORE)]
+  pinReceiver(veth.client, CLIENT_CORE)
+  const pids = [server.pid, pinReceiver(veth.server, SERVER_CORE)]
   const left = await generator.preload({ ...baseWork(NUMWANT), window: 32 }, () => {}, PRELOAD_MS)
   if (left > 0) throw new Error(`${name}: ${left} peers were never acknowledged`)
   const logText = readFileSync(log, 'utf8')
   if (/xdp is not (active|in force)/.test(logText)) throw new Error(logText.trim())
-  return { name, server, generator, kernel: await KernelLoad.open(cable, model), pids }
+  return { name, server, generator, kernel: await KernelLoad.open(veth, model), pids }
 }
 
-function commandOf({ root, node, xdp }: Build, { server }: Cable, folder: string): string[] {
+function commandOf({ root, node, xdp }: Build, { server }: VethPair, folder: string): string[] {
   const reference = readConfigurationReference(root)
   return [
     ...['ip', 'netns', 'exec', server.namespace, node, join(root, 'skep.ts'), 'tracker'],

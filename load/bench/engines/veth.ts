@@ -14,16 +14,16 @@ export const PORT = 6969
  */
 const [POLL_NANOSECONDS, EMPTY_POLLS] = [100_000, 50]
 
-type End = {
+type VethEnd = {
   readonly namespace: string
   readonly device: string
   readonly address: string
   readonly mac: string
 }
 /** A veth pair between the client and server namespaces. Its addresses are in a /16 of their own. */
-export type Cable = {
-  readonly client: End
-  readonly server: End
+export type VethPair = {
+  readonly client: VethEnd
+  readonly server: VethEnd
   /**
    * Device names of a second veth pair inside the client namespace, where packet-generator.ts generates its
    * frames.
@@ -35,8 +35,8 @@ export type Cable = {
  * Returns the names and addresses of pair `i` for process `owner`. Device names are unique per run, because
  * the kernel names NAPI threads after them.
  */
-export function cableOf(owner: number, i: number): Cable {
-  const end = (side: string, host: number): End => ({
+export function vethPairOf(owner: number, i: number): VethPair {
+  const end = (side: string, host: number): VethEnd => ({
     namespace: `skep-bench-${owner}-${side}`,
     device: `${side}${owner.toString(36)}_${i}`,
     address: `10.${100 + i}.0.${host}`,
@@ -50,13 +50,13 @@ export function cableOf(owner: number, i: number): Cable {
  * code.
  */
 export function runInClientNamespace(count: number, command: readonly string[]): number {
-  const { client, server } = cableOf(process.pid, 0)
+  const { client, server } = vethPairOf(process.pid, 0)
   try {
     for (const { namespace } of [client, server]) {
       run(`ip netns add ${namespace}`)
       run(`ip -n ${namespace} link set lo up`)
     }
-    for (let i = 0; i < count; i++) createCable(cableOf(process.pid, i))
+    for (let i = 0; i < count; i++) createVethPair(vethPairOf(process.pid, i))
     const all = ['netns', 'exec', client.namespace, 'taskset', '-c', CLIENT_CORE, ...command]
     return spawnSync('ip', all, { stdio: 'inherit' }).status ?? 1
   } finally {
@@ -64,7 +64,7 @@ export function runInClientNamespace(count: number, command: readonly string[]):
   }
 }
 
-function createCable({ client, server, feeder }: Cable): void {
+function createVethPair({ client, server, feeder }: VethPair): void {
   run(`ip -n ${client.namespace} link add ${feeder[0]} type veth peer name ${feeder[1]}`)
   for (const device of feeder) run(`ip -n ${client.namespace} link set ${device} up`)
   const peer = `peer name ${server.device} netns ${server.namespace}`
@@ -83,11 +83,11 @@ function createCable({ client, server, feeder }: Cable): void {
   set(client, 'napi_defer_hard_irqs', EMPTY_POLLS)
 }
 
-const set = ({ namespace, device }: End, name: string, value: number): void =>
+const set = ({ namespace, device }: VethEnd, name: string, value: number): void =>
   run(`ip netns exec ${namespace} tee /sys/class/net/${device}/${name}`, String(value))
 
 /** Pins the NAPI thread of this end to a core, and returns its PID. */
-export function pinReceiver({ device }: End, core: string): number {
+export function pinReceiver({ device }: VethEnd, core: string): number {
   for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
     let name = ''
     try {

@@ -14,14 +14,14 @@ import { someOf } from '@skep/testing/harness/suite.ts'
 import { machine, saveResult } from '../common/results.ts'
 import { plotTimeline, printFailures } from './report.ts'
 import { type BenchmarkResult, runBenchmark } from './run.ts'
-import { SCENES } from './scenarios.ts'
+import { SCENARIOS } from './scenarios.ts'
 
 const CLIENTS = 24
 
 type Options = {
   replicas: readonly number[]
   rate: number
-  scenes: readonly string[]
+  scenarios: readonly string[]
   times: number
   keepalive: number
   save?: boolean
@@ -40,9 +40,19 @@ const command = newCommand(
 )
   .option('--replicas <sizes>', 'Cluster sizes to measure.', readSizes, [3, 5])
   .option('--rate <n>', 'Requests per second, over all clients.', wholeNumber(50, 5000), 1000)
-  .option('--scenes <names>', 'Run only these scenarios.', someOf(Object.keys(SCENES)), Object.keys(SCENES))
+  .option(
+    '--scenarios <names>',
+    'Run only these scenarios.',
+    someOf(Object.keys(SCENARIOS)),
+    Object.keys(SCENARIOS),
+  )
   .option('--times <n>', 'Number of runs per scenario.', wholeNumber(1, 100), 3)
-  .option('--keepalive <ms>', 'Heartbeat interval. The election timeout is two intervals.', wholeNumber(50, 5000), 200)
+  .option(
+    '--keepalive <ms>',
+    'Heartbeat interval. The election timeout is two intervals.',
+    wholeNumber(50, 5000),
+    200,
+  )
   .option('--save', 'Save the table, plots and raw data in load/results.')
   .option('--inside <folder>', 'Internal: the process is already in its network namespace.')
   .addHelpText(
@@ -69,7 +79,7 @@ async function run(options: Options, commandLine: string): Promise<number> {
         rate,
         keepaliveMs,
         sources,
-        say: log,
+        print: log,
         hosts: hosts.slice(0, count),
       }),
     )
@@ -77,13 +87,13 @@ async function run(options: Options, commandLine: string): Promise<number> {
   const text = printFailures(results)
   process.stdout.write(`\n${machine()}\n${text}`)
   if (options.save === true) {
-    const pictures = Object.fromEntries(
+    const images = Object.fromEntries(
       results.map((one) => [`failure-${one.replicas}.svg`, plotTimeline(one)]),
     )
     const title = 'Client latency during cluster faults'
-    log(`saved in ${saveResult('failure', { title, command: commandLine, text, raw: results, pictures })}`)
+    log(`saved in ${saveResult('failure', { title, command: commandLine, text, raw: results, images })}`)
   }
-  return results.some(({ wrong }) => wrong.length > 0) ? 1 : 0
+  return results.some(({ violations }) => violations.length > 0) ? 1 : 0
 }
 
 async function main(args: string[]): Promise<number> {

@@ -11,13 +11,13 @@ const asked = (silent: readonly string[]): Outcome[] =>
     Array.from({ length: 30 }, (_, i) => {
       const sentMs = 10_000 + i * 100
       const answered = !silent.includes(source) || i < 10 || i >= 20
-      return { source, replica: 'r0', change: true, sentMs, answeredMs: answered ? sentMs + 5 : undefined }
+      return { source, replica: 'r0', change: true, sentMs, respondedMs: answered ? sentMs + 5 : undefined }
     }),
   )
 
 test('counts unanswered requests in the second in which they were sent', () => {
-  const { asked: all, unanswered, seconds, mostMs } = clientStats(asked(['a', 'b']), 10_000, 13_000)
-  assert.deepEqual([all, unanswered, mostMs], [90, 20, 5])
+  const { requested: all, unanswered, seconds, maxMs } = clientStats(asked(['a', 'b']), 10_000, 13_000)
+  assert.deepEqual([all, unanswered, maxMs], [90, 20, 5])
   assert.deepEqual(
     seconds.map(({ answered, unanswered }) => [answered, unanswered]),
     [
@@ -29,6 +29,6 @@ test('counts unanswered requests in the second in which they were sent', () => {
 })
 
 test('measures response gaps per client, not over all clients', () => {
-  assert.deepEqual(clientStats(asked(['a']), 10_000, 13_000).silentMs, [100, 1100])
-  assert.deepEqual(clientStats(asked(['a', 'b']), 10_000, 13_000).silentMs, [1100, 1100])
+  assert.deepEqual(clientStats(asked(['a']), 10_000, 13_000).outageMs, [100, 1100])
+  assert.deepEqual(clientStats(asked(['a', 'b']), 10_000, 13_000).outageMs, [1100, 1100])
 })

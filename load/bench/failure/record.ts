@@ -3,7 +3,7 @@
 
 import type { Outcome } from '@skep/testing/harness/cluster/client.ts'
 import { quantile } from '../../stats/statistics.ts'
-import { longestSilence } from '../cluster/outage.ts'
+import { longestGap } from '../cluster/outage.ts'
 
 /** Statistics of the requests sent during one second. `mostMs` is the maximum latency. */
 export type Second = {
@@ -12,30 +12,30 @@ export type Second = {
   readonly unanswered: number
   readonly p50Ms: number
   readonly p99Ms: number
-  readonly mostMs: number
+  readonly maxMs: number
 }
 
 export type ClientStats = {
-  readonly asked: number
+  readonly requested: number
   readonly unanswered: number
   readonly p50Ms: number
   readonly p99Ms: number
-  readonly mostMs: number
+  readonly maxMs: number
   /** The median and the maximum, over all clients, of each client's longest gap between responses. */
-  readonly silentMs: readonly [median: number, worst: number]
+  readonly outageMs: readonly [median: number, worst: number]
   readonly seconds: readonly Second[]
 }
 
 const latencies = (of: readonly Outcome[]): number[] =>
-  of.flatMap(({ sentMs, answeredMs }) => (answeredMs === undefined ? [] : [answeredMs - sentMs]))
+  of.flatMap(({ sentMs, respondedMs }) => (respondedMs === undefined ? [] : [respondedMs - sentMs]))
 
 /** Returns statistics for the requests sent from `fromMs` up to `toMs`. */
 export function clientStats(all: readonly Outcome[], fromMs: number, toMs: number): ClientStats {
   const sent = all.filter(({ sentMs }) => sentMs >= fromMs && sentMs < toMs)
   const took = latencies(sent)
   const clients = [...Map.groupBy(all, ({ source }) => source).values()].map((theirs) =>
-    longestSilence(
-      theirs.flatMap(({ answeredMs }) => answeredMs ?? []),
+    longestGap(
+      theirs.flatMap(({ respondedMs }) => respondedMs ?? []),
       fromMs,
       toMs,
     ),
@@ -50,16 +50,16 @@ export function clientStats(all: readonly Outcome[], fromMs: number, toMs: numbe
       unanswered: mine.length - ms.length,
       p50Ms: quantile(ms, 0.5),
       p99Ms: quantile(ms, 0.99),
-      mostMs: quantile(ms, 1),
+      maxMs: quantile(ms, 1),
     }
   })
   return {
-    asked: sent.length,
+    requested: sent.length,
     unanswered: sent.length - took.length,
     p50Ms: quantile(took, 0.5),
     p99Ms: quantile(took, 0.99),
-    mostMs: quantile(took, 1),
-    silentMs: [quantile(clients, 0.5), quantile(clients, 1)],
+    maxMs: quantile(took, 1),
+    outageMs: [quantile(clients, 0.5), quantile(clients, 1)],
     seconds,
   }
 }

@@ -4,7 +4,7 @@ import { median } from '../../stats/statistics.ts'
 import { table } from '../../stats/table.ts'
 import { linePlot } from '../common/plot.ts'
 import type { BenchmarkResult, ScenarioRun } from './run.ts'
-import { SCENES } from './scenarios.ts'
+import { SCENARIOS } from './scenarios.ts'
 
 const HEAD = [
   ...['while', 'asked', 'unanswered', 'p50 ms', 'p99 ms', 'longest ms'],
@@ -12,34 +12,36 @@ const HEAD = [
 ]
 const whole = (value: number): string => (Number.isFinite(value) ? value.toFixed(0) : '')
 
-function row(scene: string, acts: readonly ScenarioRun[]): string[] {
-  const sum = (pick: (act: ScenarioRun) => number): number => acts.reduce((all, act) => all + pick(act), 0)
-  const middle = (pick: (act: ScenarioRun) => number): number => median(acts.map(pick))
-  const asked = sum((act) => act.noticed.asked)
-  const unanswered = sum((act) => act.noticed.unanswered)
+function row(fixture: string, runs: readonly ScenarioRun[]): string[] {
+  const sum = (pick: (act: ScenarioRun) => number): number => runs.reduce((all, act) => all + pick(act), 0)
+  const middle = (pick: (act: ScenarioRun) => number): number => median(runs.map(pick))
+  const asked = sum((act) => act.clientStats.requested)
+  const unanswered = sum((act) => act.clientStats.unanswered)
   return [
-    SCENES[scene]!.text,
+    SCENARIOS[fixture]!.text,
     String(asked),
     `${unanswered} (${((100 * unanswered) / asked).toFixed(2)} %)`,
-    middle((act) => act.noticed.p50Ms).toFixed(1),
-    whole(middle((act) => act.noticed.p99Ms)),
-    whole(Math.max(...acts.map((act) => act.noticed.mostMs))),
-    whole(middle((act) => act.noticed.silentMs[0])),
-    whole(Math.max(...acts.map((act) => act.noticed.silentMs[1]))),
-    whole(middle((act) => act.missedMs)),
-    whole(middle((act) => act.onTopMs)),
+    middle((act) => act.clientStats.p50Ms).toFixed(1),
+    whole(middle((act) => act.clientStats.p99Ms)),
+    whole(Math.max(...runs.map((act) => act.clientStats.maxMs))),
+    whole(middle((act) => act.clientStats.outageMs[0])),
+    whole(Math.max(...runs.map((act) => act.clientStats.outageMs[1]))),
+    whole(middle((act) => act.detectionMs)),
+    whole(middle((act) => act.recoveryMs)),
   ]
 }
 
 export function printFailures(courses: readonly BenchmarkResult[]): string {
   return courses
-    .map(({ replicas, clients, rate, keepaliveMs, acts, checked, wrong }) => {
-      const rows = [...Map.groupBy(acts, ({ scene }) => scene)].map(([scene, list]) => row(scene, list))
+    .map(({ replicas, clients, rate, keepaliveMs, runs, checked, violations }) => {
+      const rows = [...Map.groupBy(runs, ({ scenario: fixture }) => fixture)].map(([fixture, list]) =>
+        row(fixture, list),
+      )
       return [
         `\n${replicas} replicas, ${rate} requests per second from ${clients} clients, keepalive ${keepaliveMs} ms`,
         table(HEAD, rows),
-        `${checked} responses checked, ${wrong.length} wrong`,
-        ...wrong,
+        `${checked} responses checked, ${violations.length} wrong`,
+        ...violations,
         '',
       ].join('\n')
     })
@@ -47,8 +49,10 @@ export function printFailures(courses: readonly BenchmarkResult[]): string {
 }
 
 /** Returns an SVG timeline of the first run of each scenario, placed one after another. */
-export function plotTimeline({ replicas, acts }: BenchmarkResult): string {
-  const firsts = acts.filter((act, i) => acts.findIndex(({ scene }) => scene === act.scene) === i)
+export function plotTimeline({ replicas, runs }: BenchmarkResult): string {
+  const firsts = runs.filter(
+    (act, i) => runs.findIndex(({ scenario: fixture }) => fixture === act.scenario) === i,
+  )
   let fromMs = 0
   const [answered, unanswered, marks]: [
     [number, number][],
@@ -58,7 +62,7 @@ export function plotTimeline({ replicas, acts }: BenchmarkResult): string {
   for (const act of firsts) {
     const from = fromMs / 1000
     // Drop the last second, which is incomplete.
-    const seconds = act.noticed.seconds.slice(0, -1)
+    const seconds = act.clientStats.seconds.slice(0, -1)
     for (const each of seconds) {
       answered.push([from + each.second, each.answered])
       unanswered.push([from + each.second, each.unanswered])
@@ -69,7 +73,7 @@ export function plotTimeline({ replicas, acts }: BenchmarkResult): string {
   return linePlot({
     title: `A cluster of ${replicas} replicas during faults`,
     unit: 'requests/s',
-    across: 'seconds',
+    xLabel: 'seconds',
     marks,
     series: [
       { name: 'answered', points: answered },

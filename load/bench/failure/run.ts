@@ -19,7 +19,7 @@ import type { Host } from '@skep/testing/harness/network.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { type ClientStats, clientStats } from './record.ts'
-import { SCENES } from './scenarios.ts'
+import { SCENARIOS } from './scenarios.ts'
 
 const TORRENTS = 400
 /** Fault-free time before each scenario, which gives the plot a baseline. */
@@ -43,19 +43,19 @@ export type BenchmarkOptions = {
   /** Total requests per second over all replicas. */
   readonly rate: number
   readonly keepaliveMs: number
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
 }
 
 export type Mark = { readonly atMs: number; readonly text: string }
 export type ScenarioRun = {
-  readonly scene: string
-  readonly noticed: ClientStats
+  readonly scenario: string
+  readonly clientStats: ClientStats
   /**
-   * Time from the loss of the leader until a follower detected it. `onTopMs` is the further time until a
+   * Time from the loss of the leader until a follower detected it. `recoveryMs` is the further time until a
    * write was acknowledged.
    */
-  readonly missedMs: number
-  readonly onTopMs: number
+  readonly detectionMs: number
+  readonly recoveryMs: number
   /** Events, with times relative to the start of this scenario run. */
   readonly marks: readonly Mark[]
 }
@@ -64,14 +64,14 @@ export type BenchmarkResult = {
   readonly clients: number
   readonly rate: number
   readonly keepaliveMs: number
-  readonly acts: readonly ScenarioRun[]
+  readonly runs: readonly ScenarioRun[]
   readonly checked: number
   /** Consistency violations found by the history checker. */
-  readonly wrong: readonly string[]
+  readonly violations: readonly string[]
 }
 
 export async function runBenchmark(options: BenchmarkOptions): Promise<BenchmarkResult> {
-  const { hosts, rate, keepaliveMs, say } = options
+  const { hosts, rate, keepaliveMs, print } = options
   const leaseMs = leaseOf(keepaliveMs)
   const history = new History(TORRENTS, leaseMs)
   const client = new ClusterClient(history, 1)
@@ -80,7 +80,7 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
   client.outcome = (one) => void outcomes.push(one)
   const ready = new Set<string>()
   const targets = (): ReplicaEndpoint[] => {
-    const all = replicas.targets().map((endpoint) => ({ ...endpoint, disturbed: false }))
+    const all = replicas.targets().map((endpoint) => ({ ...endpoint, faultInjected: false }))
     const answering = all.filter(({ name }) => ready.has(name))
     // If no replica is ready, clients try all of them.
     return answering.length > 0 ? answering : all
@@ -91,25 +91,27 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
     perSecond: () => rate,
     targets,
   })
-  const acts: ScenarioRun[] = []
+  const runs: ScenarioRun[] = []
   try {
     replicas.begin(hosts.length)
     await client.open(options.sources)
-    const healed = async (): Promise<void> => {
+    const waitUntilRecovered = async (): Promise<void> => {
       await until('all replicas respond', HEAL_MS, async () => {
         assertNoneExited(replicas)
         return (await serving(replicas)) && ready.size === hosts.length
       })
     }
-    await healed()
+    await waitUntilRecovered()
     load.start()
     await sleep(BASELINE_MS)
     for (const name of options.scenes)
       for (let time = 0; time < options.times; time++) {
         outcomes.length = 0
-        const act = await one(name, { replicas, client, healed, outcomes })
-        acts.push(act)
-        say(`${SCENES[name]!.text}: ${act.noticed.unanswered} of ${act.noticed.asked} requests got no response`)
+        const act = await one(name, { replicas, client, waitUntilRecovered, outcomes })
+        runs.push(act)
+        print(
+          `${SCENARIOS[name]!.text}: ${act.clientStats.unanswered} of ${act.clientStats.requested} requests got no response`,
+        )
       }
   } finally {
     load.stop()
@@ -123,9 +125,9 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
     clients: options.sources.length,
     rate,
     keepaliveMs,
-    acts,
+    runs,
     checked,
-    wrong: faults,
+    violations: faults,
   }
 }
 
@@ -133,12 +135,12 @@ type RunContext = {
   readonly replicas: Replicas
   readonly client: ClusterClient
   readonly outcomes: readonly Outcome[]
-  healed(): Promise<void>
+  waitUntilRecovered(): Promise<void>
 }
 
 async function one(name: string, context: RunContext): Promise<ScenarioRun> {
-  const { replicas, client, healed, outcomes } = context
-  const scene = SCENES[name]!
+  const { replicas, client, waitUntilRecovered, outcomes } = context
+  const fixture = SCENARIOS[name]!
   const fromMs = performance.now()
   await sleep(BASELINE_MS)
   const leader = await until('a leader', HEAL_MS, () => replicas.leader())
@@ -146,21 +148,21 @@ async function one(name: string, context: RunContext): Promise<ScenarioRun> {
   const mark = (text: string): void => void marks.push({ atMs: performance.now() - fromMs, text })
   const followers = replicas.all.filter((each) => each !== leader)
   const lostMs = performance.now()
-  await scene.play({ replicas, leader, followers, mark, healed })
-  await healed()
+  await fixture.run({ replicas, leader, followers, mark, waitUntilRecovered })
+  await waitUntilRecovered()
   await sleep(AFTER_MS)
   const toMs = performance.now()
   await client.settled(replicas.all.map((each) => each.name))
-  const detectedAtMs = scene.losesLeader ? leaderLossDetectedAt(replicas, followers, lostMs) : Number.NaN
+  const detectedAtMs = fixture.losesLeader ? leaderLossDetectedAt(replicas, followers, lostMs) : Number.NaN
   const writeAckTimes = outcomes
-    .filter(({ change, sentMs, answeredMs }) => change && sentMs > lostMs && answeredMs! > detectedAtMs)
-    .map(({ answeredMs }) => answeredMs!)
+    .filter(({ change, sentMs, respondedMs }) => change && sentMs > lostMs && respondedMs! > detectedAtMs)
+    .map(({ respondedMs }) => respondedMs!)
   return {
-    scene: name,
+    scenario: name,
     marks,
-    noticed: clientStats(outcomes, fromMs, toMs),
-    missedMs: detectedAtMs - lostMs,
-    onTopMs: Math.min(...writeAckTimes) - detectedAtMs,
+    clientStats: clientStats(outcomes, fromMs, toMs),
+    detectionMs: detectedAtMs - lostMs,
+    recoveryMs: Math.min(...writeAckTimes) - detectedAtMs,
   }
 }
 
@@ -170,7 +172,7 @@ function leaderLossDetectedAt(replicas: Replicas, followers: readonly Replica[],
     const result = spawnSync(
       process.execPath,
       [
-        ...[ENTRY, 'ctl', 'events', '--json', '--control-host', each.seat.address],
+        ...[ENTRY, 'ctl', 'events', '--json', '--control-host', each.slot.address],
         ...['--network-key-file', replicas.keyFile],
       ],
       { encoding: 'utf8' },

@@ -9,24 +9,24 @@ const FAULT_MS = 5000
 /** Added write latency, typical of a contended disk. */
 const SLOW_MS = 200
 
-export type SceneContext = {
+export type ScenarioContext = {
   readonly replicas: Replicas
   readonly leader: Replica
   readonly followers: readonly Replica[]
   /** Records an event on the timeline at the current time. */
   mark(text: string): void
   /** Waits until all replicas serve again. */
-  healed(): Promise<void>
+  waitUntilRecovered(): Promise<void>
 }
 
-export type Scene = {
+export type Fixture = {
   readonly text: string
   /** True if the scenario removes the leader. Detection time and recovery time are then reported. */
   readonly losesLeader: boolean
-  play(context: SceneContext): Promise<void>
+  run(context: ScenarioContext): Promise<void>
 }
 
-async function killed({ replicas, mark }: SceneContext, which: readonly Replica[]): Promise<void> {
+async function killed({ replicas, mark }: ScenarioContext, which: readonly Replica[]): Promise<void> {
   const names = which.map(({ name }) => name).join(' and ')
   mark(`kill -9 ${names}`)
   await Promise.all(which.map((each) => replicas.kill(each)))
@@ -35,43 +35,43 @@ async function killed({ replicas, mark }: SceneContext, which: readonly Replica[
   for (const each of which) replicas.restart(each)
 }
 
-export const SCENES: Readonly<Record<string, Scene>> = {
-  calm: { text: 'nothing', losesLeader: false, play: () => sleep(FAULT_MS) },
+export const SCENARIOS: Readonly<Record<string, Fixture>> = {
+  calm: { text: 'nothing', losesLeader: false, run: () => sleep(FAULT_MS) },
   kill: {
     text: 'the leader is killed',
     losesLeader: true,
-    play: (context) => killed(context, [context.leader]),
+    run: (context) => killed(context, [context.leader]),
   },
   pause: {
     text: 'a follower is frozen',
     losesLeader: false,
-    async play({ followers: [one], mark }) {
+    async run({ followers: [one], mark }) {
       mark(`${one!.name} paused`)
-      one!.trouble = 'paused'
+      one!.fault = 'paused'
       one!.program.kill('SIGSTOP')
       await sleep(FAULT_MS)
       one!.program.kill('SIGCONT')
-      one!.trouble = undefined
+      one!.fault = undefined
       mark(`${one!.name} resumed`)
     },
   },
   cut: {
     text: 'the leader is partitioned',
     losesLeader: true,
-    async play({ replicas, leader, mark }) {
+    async run({ replicas, leader, mark }) {
       mark(`${leader.name} partitioned`)
-      leader.trouble = 'cut'
+      leader.fault = 'cut'
       await replicas.cut([leader], 'both')
       await sleep(FAULT_MS)
       await replicas.cut([leader], undefined)
-      leader.trouble = undefined
+      leader.fault = undefined
       mark('healed')
     },
   },
   disk: {
     text: "the leader's disk is slow",
     losesLeader: false,
-    async play({ replicas, leader, mark }) {
+    async run({ replicas, leader, mark }) {
       mark(`writes of ${leader.name} take ${SLOW_MS} ms longer`)
       await replicas.control(leader, 'InjectFault', {
         own: 'OWN_FAULT_SLOW_DISK',
@@ -85,18 +85,18 @@ export const SCENES: Readonly<Record<string, Scene>> = {
   rolling: {
     text: 'rolling restart',
     losesLeader: false,
-    async play({ replicas, leader, followers, mark, healed }) {
+    async run({ replicas, leader, followers, mark, waitUntilRecovered }) {
       for (const each of [...followers, leader]) {
         mark(`${each.name} restarted`)
         await replicas.stopCleanly(each)
         replicas.restart(each)
-        await healed()
+        await waitUntilRecovered()
       }
     },
   },
   majority: {
     text: 'all replicas but one are killed',
     losesLeader: true,
-    play: (context) => killed(context, [context.leader, ...context.followers.slice(1)]),
+    run: (context) => killed(context, [context.leader, ...context.followers.slice(1)]),
   },
 }

@@ -6,7 +6,7 @@ import { performance } from 'node:perf_hooks'
 import { fileURLToPath } from 'node:url'
 import type { Model } from '../../generator/model.ts'
 import { type Random, seeded } from '../../generator/random.ts'
-import { BATCH, Crowd } from './multi-source-socket.ts'
+import { BATCH, MultiSourceSocket } from './multi-source-socket.ts'
 import { hashWords, SourceAddresses, STARTED, writeAnnounce, writeConnect, writeScrape } from './requests.ts'
 
 export const KINDS = {
@@ -47,7 +47,7 @@ export function attackByHttp(port: number, rate: number): { stop(): Promise<numb
 }
 
 export class Attack {
-  private readonly crowd: Crowd
+  private readonly crowd: MultiSourceSocket
   private readonly random: Random
   private readonly hashes: Int32Array
   private readonly fresh = new Int32Array(5)
@@ -57,7 +57,7 @@ export class Attack {
   private next = 0
 
   constructor(port: number, model: Model, seed: number) {
-    this.crowd = new Crowd(port, UNREAD_BYTES)
+    this.crowd = new MultiSourceSocket(port, UNREAD_BYTES)
     this.random = seeded(seed)
     this.hashes = hashWords(model)
   }
@@ -100,7 +100,7 @@ export class Attack {
   }
 
   /** Sends `count` requests of one kind, rotating through the addresses. */
-  ask(kind: Kind, count: number): void {
+  request(kind: Kind, count: number): void {
     for (let left = count; left > 0; left -= BATCH) {
       const n = Math.min(left, BATCH)
       for (let i = 0; i < n; i++) this.write(kind, i)

@@ -5,7 +5,7 @@ import { performance } from 'node:perf_hooks'
 import type { Model } from '../../generator/model.ts'
 import { type Random, seeded } from '../../generator/random.ts'
 import { Latency } from '../../stats/latency.ts'
-import { BATCH, Crowd } from './multi-source-socket.ts'
+import { BATCH, MultiSourceSocket } from './multi-source-socket.ts'
 import {
   ANNOUNCE,
   hashWords,
@@ -18,7 +18,7 @@ import {
 
 /** Number of addresses, from 127.1.0.0 upward. Like a real tracker's clients, they rarely share a /24. */
 const ADDRESSES = 60_000
-const APART = 211
+const SOURCE_STRIDE = 211
 /** Percentage of announces that are joins of new peers. */
 const JOINS_PERCENT = 10
 /** A later response counts as lost, because a client would have given up or retried. */
@@ -35,19 +35,19 @@ export class LegitimateClients {
   private readonly joins = new Latency()
   sent = 0
   answered = 0
-  private readonly crowd: Crowd
-  private readonly speakers = new SourceAddresses(ADDRESSES, (n) => 65536 + n * APART)
+  private readonly crowd: MultiSourceSocket
+  private readonly sources = new SourceAddresses(ADDRESSES, (n) => 65536 + n * SOURCE_STRIDE)
   private readonly hashes: Int32Array
   private readonly torrents = new Int32Array(ADDRESSES)
   private readonly random: Random
   private readonly sentAt = new Float64Array(RING_SIZE)
-  private readonly whose = new Int32Array(RING_SIZE)
+  private readonly sourceOf = new Int32Array(RING_SIZE)
   private readonly joining = new Uint8Array(RING_SIZE)
   private sequence = 1
   private joined = 0
 
   constructor(port: number, model: Model, seed: number) {
-    this.crowd = new Crowd(port, 32 << 20)
+    this.crowd = new MultiSourceSocket(port, 32 << 20)
     this.random = seeded(seed)
     this.hashes = hashWords(model)
     this.model = model
@@ -58,28 +58,28 @@ export class LegitimateClients {
 
   /** Obtains a connection ID for every address. Returns the number of addresses that got none. */
   connect(milliseconds: number): Promise<number> {
-    this.speakers.known.fill(0)
+    this.sources.known.fill(0)
     return this.sendFromAll(milliseconds, (i, p, tx) =>
-      writeConnect(this.crowd, i, this.speakers.place(p), tx),
+      writeConnect(this.crowd, i, this.sources.place(p), tx),
     )
   }
 
   /** Announces every peer. Returns the number that got no response. */
   join(milliseconds: number): Promise<number> {
-    this.speakers.known.fill(0)
+    this.sources.known.fill(0)
     return this.sendFromAll(milliseconds, (i, p, tx) => this.announce(i, p, tx, STARTED))
   }
 
   private announce(i: number, p: number, transaction: number, event: number): void {
-    const { crowd, speakers, hashes, torrents } = this
-    writeAnnounce(crowd, i, speakers, p, transaction, hashes, torrents[p]!, p, PORT, event)
+    const { crowd, sources, hashes, torrents } = this
+    writeAnnounce(crowd, i, sources, p, transaction, hashes, torrents[p]!, p, PORT, event)
   }
 
   private async sendFromAll(
     milliseconds: number,
     write: (i: number, p: number, transaction: number) => void,
   ): Promise<number> {
-    const { known } = this.speakers
+    const { known } = this.sources
     const until = performance.now() + milliseconds
     let missing = ADDRESSES
     while (missing > 0 && performance.now() < until) {
@@ -89,7 +89,7 @@ export class LegitimateClients {
         this.crowd.send(n)
         // Send the next batch once this one has its responses or has timed out.
         const deadline = performance.now() + 20
-        for (let got = 0; got < n && performance.now() < deadline; ) got += this.take()
+        for (let got = 0; got < n && performance.now() < deadline; ) got += this.receive()
       }
       missing = known.reduce((sum, one) => sum + 1 - one, 0)
       await new Promise((done) => setImmediate(done))
@@ -101,13 +101,13 @@ export class LegitimateClients {
     const sequence = this.sequence++
     const slot = sequence & (RING_SIZE - 1)
     this.sentAt[slot] = now
-    this.whose[slot] = p
+    this.sourceOf[slot] = p
     this.joining[slot] = 0
     return sequence
   }
 
   /** Sends `count` announces that were due at `now`. */
-  ask(count: number, now: number): void {
+  request(count: number, now: number): void {
     for (let left = count; left > 0; left -= BATCH) {
       const n = Math.min(left, BATCH)
       for (let i = 0; i < n; i++) {
@@ -116,11 +116,11 @@ export class LegitimateClients {
         if (this.random.below(100) >= JOINS_PERCENT) this.announce(i, p, transaction, 0)
         else {
           this.joining[transaction & (RING_SIZE - 1)] = 1
-          const { crowd, speakers, hashes, model, random } = this
+          const { crowd, sources, hashes, model, random } = this
           const at = torrentAt(model, random.unit())
           const peer = ADDRESSES + this.joined++
           const port = 10_000 + (peer % 50_000)
-          writeAnnounce(crowd, i, speakers, p, transaction, hashes, at, peer, port, STARTED)
+          writeAnnounce(crowd, i, sources, p, transaction, hashes, at, peer, port, STARTED)
         }
       }
       this.sent += this.crowd.send(n)
@@ -128,8 +128,8 @@ export class LegitimateClients {
   }
 
   /** Processes the available responses and returns their number. */
-  take(): number {
-    const { crowd, speakers } = this
+  receive(): number {
+    const { crowd, sources } = this
     const n = crowd.receive()
     if (n <= 0) return 0
     const now = performance.now()
@@ -137,15 +137,15 @@ export class LegitimateClients {
       const w = i * crowd.inWords
       const sequence = crowd.in[w + 1]!
       const slot = sequence & (RING_SIZE - 1)
-      const p = this.whose[slot]!
+      const p = this.sourceOf[slot]!
       if (p < 0 || ((this.sequence - sequence) | 0) > RING_SIZE) continue
-      this.whose[slot] = -1
+      this.sourceOf[slot] = -1
       const action = crowd.in[w]!
       if (action === 0) {
-        speakers.low[p] = crowd.in[w + 2]!
-        speakers.high[p] = crowd.in[w + 3]!
+        sources.low[p] = crowd.in[w + 2]!
+        sources.high[p] = crowd.in[w + 3]!
       } else if (action !== ANNOUNCE) continue
-      speakers.known[p] = 1
+      sources.known[p] = 1
       const took = now - this.sentAt[slot]!
       if (took > RESPONSE_TIMEOUT_MS) continue
       this.answered++
@@ -156,7 +156,7 @@ export class LegitimateClients {
   }
 
   /** Measures the tracker's capacity in responses per second, with a closed-loop load. */
-  async most(milliseconds: number): Promise<number> {
+  async measureCapacity(milliseconds: number): Promise<number> {
     this.reset()
     const begin = performance.now()
     let now = begin
@@ -164,7 +164,7 @@ export class LegitimateClients {
     while (now < begin + milliseconds) {
       const free = WINDOW - (this.sent - this.answered)
       if (free >= WINDOW / 4) this.refresh(free)
-      if (this.take() > 0) lastResponseMs = now
+      if (this.receive() > 0) lastResponseMs = now
       now = performance.now()
       // Assume that the outstanding requests were lost, and reopen the window.
       if (now - lastResponseMs > 50) this.sent = this.answered
@@ -191,7 +191,7 @@ export class LegitimateClients {
   }
 
   reset(): void {
-    this.whose.fill(-1)
+    this.sourceOf.fill(-1)
     this.known.clear()
     this.joins.clear()
     this.sent = 0

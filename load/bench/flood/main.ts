@@ -17,15 +17,15 @@ import { cpuMicroseconds, stolenMs } from '../../stats/process-cost.ts'
 import { fixed, short, table } from '../../stats/table.ts'
 import { canPin, PINNED, pin } from '../common/pin.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
-import { type Contender, ECHO, findContenders, OURS, type Running, SERVER_NAMES } from '../rivals/servers.ts'
+import { type BenchClient, ECHO, findClients, type Running, SERVER_NAMES, SKEP } from '../rivals/servers.ts'
 import { Attack, attackByHttp, KINDS, type Kind } from './attack.ts'
 import { LegitimateClients, RESPONSE_TIMEOUT_MS } from './clients.ts'
 import { WANTED } from './requests.ts'
 
 /** Total load, legitimate plus flood, as a fraction of the measured capacity. */
-const SHARE = 0.6
+const HONEST_LOAD_FRACTION = 0.6
 /** Flood rate as a multiple of the legitimate rate. */
-const TIMES = 10
+const FLOOD_FACTOR = 10
 /** Maximum flood datagrams between two receive calls. Time spent sending inflates the measured latency. */
 const FLOOD_BATCH = 32
 const QUIET_MS = 3000
@@ -59,8 +59,18 @@ const command = newCommand(
   'Measure the latency and loss of honest clients during a flood, compared with other trackers. See docs/performance/benchmarks.md.',
 )
   .option('--seconds <n>', 'Duration of each flood.', wholeNumber(1, 600), 5)
-  .option('--announces <n>', 'Minimum number of honest requests per flood. A flood is extended to reach it.', wholeNumber(0), 0)
-  .option('--kinds <names>', 'Run only these floods.', someOf(Object.keys(KINDS)), Object.keys(KINDS) as Kind[])
+  .option(
+    '--announces <n>',
+    'Minimum number of honest requests per flood. A flood is extended to reach it.',
+    wholeNumber(0),
+    0,
+  )
+  .option(
+    '--kinds <names>',
+    'Run only these floods.',
+    someOf(Object.keys(KINDS)),
+    Object.keys(KINDS) as Kind[],
+  )
   .option('--only <names>', 'Measure only these trackers.', someOf(SERVER_NAMES))
   .option('--seed <n>', 'Seed for the requests.', wholeNumber(0), 1)
   .option('--save', 'Save the table and raw data in load/results.')
@@ -83,9 +93,9 @@ type Row = {
   readonly cores: number
   readonly floodRate: number
   /** Fraction of steal time, the larger of the runs without and with the flood. */
-  readonly stolen: number
+  readonly stealFraction: number
   /** True if the steal time was too high. The next row repeats this measurement. */
-  readonly again: boolean
+  readonly repeated: boolean
 }
 
 /**
@@ -104,20 +114,20 @@ async function runTraffic(
   let yielded = begin
   for (let now = begin; now < end; now = performance.now()) {
     const due = Math.floor(((now - begin) / 1000) * rate)
-    if (due > sent) honest.ask(due - sent, now)
+    if (due > sent) honest.request(due - sent, now)
     sent = Math.max(sent, due)
     const dueFlood = Math.floor(((now - begin) / 1000) * floodRate)
     const some = Math.min(dueFlood - flooded, FLOOD_BATCH)
     if (some > 0) flood(some)
     flooded += Math.max(0, some)
-    honest.take()
+    honest.receive()
     if (now - yielded < 50) continue
     yielded = now
     await new Promise((done) => setImmediate(done))
   }
   const elapsedMs = performance.now() - begin
   const deadline = performance.now() + RESPONSE_TIMEOUT_MS
-  while (honest.answered < honest.sent && performance.now() < deadline) honest.take()
+  while (honest.answered < honest.sent && performance.now() < deadline) honest.receive()
   return { elapsedMs, flooded }
 }
 
@@ -130,9 +140,10 @@ async function flood(
   rate: number,
   milliseconds: number,
 ): Promise<{ elapsedMs: number; flooded: number }> {
-  if (kind !== 'http') return runTraffic(honest, rate, milliseconds, (n) => attack.ask(kind, n), rate * TIMES)
+  if (kind !== 'http')
+    return runTraffic(honest, rate, milliseconds, (n) => attack.request(kind, n), rate * FLOOD_FACTOR)
   // One HTTP flood request is as large as ten announces, so it is sent at a tenth of the UDP flood rate.
-  const http = attackByHttp(name === OURS ? httpPort : port, rate)
+  const http = attackByHttp(name === SKEP ? httpPort : port, rate)
   const { elapsedMs } = await runTraffic(honest, rate, milliseconds, () => {}, 0)
   return { elapsedMs, flooded: await http.stop() }
 }
@@ -145,7 +156,7 @@ async function rowOf(
   kind: Kind,
   rate: number,
   milliseconds: number,
-): Promise<Omit<Row, 'again'>> {
+): Promise<Omit<Row, 'repeated'>> {
   await honest.connect(CONNECT_MS)
   attack.connect(5000)
   honest.reset()
@@ -166,7 +177,10 @@ async function rowOf(
     joins: [quiet.joins, underFlood.joins],
     cores: (cpuMicroseconds([running.server.pid]) - cpu) / 1000 / elapsedMs,
     floodRate: (flooded / elapsedMs) * 1000,
-    stolen: Math.max((stolenBetween - stolenBefore) / QUIET_MS, (stolenMs() - stolenBetween) / elapsedMs),
+    stealFraction: Math.max(
+      (stolenBetween - stolenBefore) / QUIET_MS,
+      (stolenMs() - stolenBetween) / elapsedMs,
+    ),
   }
 }
 
@@ -174,8 +188,8 @@ async function measureTracker(running: Running, model: Model, options: Options, 
   const honest = new LegitimateClients(running.port, model, options.seed)
   const attack = new Attack(running.port, model, options.seed + 1)
   const rows: Row[] = []
-  const gone = running.server.exited.then((why) => {
-    throw new Error(`${running.name} ${why}`)
+  const gone = running.server.exited.then((reason) => {
+    throw new Error(`${running.name} ${reason}`)
   })
   gone.catch(() => {})
   const speaksHttp = running.name !== 'aquatic' && running.name !== ECHO
@@ -183,21 +197,21 @@ async function measureTracker(running: Running, model: Model, options: Options, 
     const silent = (await honest.connect(CONNECT_MS)) + (await honest.join(CONNECT_MS))
     if (silent > 0) log(`${running.name}: ${silent} connects and joins got no response`)
     // Warm up first. JIT compilation and leftover work from the joins distort the first seconds.
-    await honest.most(WARM_MS)
-    const capacity = await honest.most(CAPACITY_MS)
-    const rate = Math.round((capacity * SHARE) / (TIMES + 1))
+    await honest.measureCapacity(WARM_MS)
+    const capacity = await honest.measureCapacity(CAPACITY_MS)
+    const rate = Math.round((capacity * HONEST_LOAD_FRACTION) / (FLOOD_FACTOR + 1))
     log(
-      `${running.name}: capacity ${short(capacity)} responses/s; honest ${short(rate)}/s, flood ${short(rate * TIMES)}/s`,
+      `${running.name}: capacity ${short(capacity)} responses/s; honest ${short(rate)}/s, flood ${short(rate * FLOOD_FACTOR)}/s`,
     )
     for (const kind of options.kinds) {
       if (kind === 'http' && !speaksHttp) continue
       const ms = 1000 * Math.max(options.seconds, options.announces / rate) + 10
       for (let tries = 1; ; tries++) {
         const row = await rowOf(running, honest, attack, kind, rate, ms)
-        rows.push({ ...row, again: row.stolen > MAX_STOLEN && tries < TRIES })
+        rows.push({ ...row, repeated: row.stealFraction > MAX_STOLEN && tries < TRIES })
         log(cells(rows.at(-1)!).join('  '))
         await sleep(1000)
-        if (!rows.at(-1)!.again) break
+        if (!rows.at(-1)!.repeated) break
       }
     }
     return rows
@@ -224,8 +238,8 @@ const cells = (row: Row): string[] => [
   ...[row.known, row.joins, row.all].map(([quiet, flooded]) => `${fixed(quiet, 1)} -> ${fixed(flooded, 1)}`),
   fixed(times(row), 1),
   fixed(row.cores, 2),
-  `${fixed(row.stolen * 100, 1)} %`,
-  row.again ? 'again' : reached(row) ? 'yes' : 'no',
+  `${fixed(row.stealFraction * 100, 1)} %`,
+  row.repeated ? 'again' : reached(row) ? 'yes' : 'no',
 ]
 
 const HEAD = [
@@ -245,22 +259,22 @@ const HEAD = [
 
 async function run(options: Options): Promise<number> {
   const log = (line: string): void => void process.stderr.write(`${line}\n`)
-  const only = options.only ?? [ECHO, OURS, 'opentracker', 'aquatic']
-  const { contenders, missing } = await findContenders({ build: false, only })
-  for (const why of missing) log(`skipped: ${why}`)
+  const only = options.only ?? [ECHO, SKEP, 'opentracker', 'aquatic']
+  const { clients, missing } = await findClients({ build: false, only })
+  for (const reason of missing) log(`skipped: ${reason}`)
   const model = buildModel({ torrents: 10_000, peers: 10_000, skew: 3, seeders: 0.75, seed: options.seed })
   const folder = mkdtempSync(join(tmpdir(), 'skep-flood-'))
   const rows: Row[] = []
-  const start = async (contender: Contender): Promise<void> => {
+  const start = async (client: BenchClient): Promise<void> => {
     const cores = options.pinned === true ? '0' : undefined
-    const running = await contender.start(folder, {
+    const running = await client.start(folder, {
       model,
       cores,
       echoPeers: WANTED,
       workers: 1,
       peerDetails: false,
       memory: '1GiB',
-      defended: true,
+      floodProtection: true,
     })
     try {
       rows.push(...(await measureTracker(running, model, options, log)))
@@ -269,16 +283,19 @@ async function run(options: Options): Promise<number> {
     }
   }
   try {
-    for (const contender of contenders) await start(contender)
+    for (const client of clients) await start(client)
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
-  const lines = [table(HEAD, rows.map(cells), ['left', 'left']), ...missing.map((why) => `skipped: ${why}`)]
+  const lines = [
+    table(HEAD, rows.map(cells), ['left', 'left']),
+    ...missing.map((reason) => `skipped: ${reason}`),
+  ]
   const text = lines.join('\n')
   process.stdout.write(`${machine()}\n${text}\n`)
   const result = { title: 'Honest clients in a flood', command: invocationOf('flood'), text, raw: rows }
   if (options.save === true) log(`saved in ${saveResult('flood', result)}`)
-  return rows.every((row) => row.name !== OURS || row.again || reached(row)) ? 0 : 1
+  return rows.every((row) => row.name !== SKEP || row.repeated || reached(row)) ? 0 : 1
 }
 
 async function main(args: string[]): Promise<number> {

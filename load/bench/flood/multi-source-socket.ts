@@ -25,7 +25,7 @@ const IN_BYTES = 64
 const address = (n: number): number =>
   127 | (((n >>> 16) & 0xff) << 8) | (((n >>> 8) & 0xff) << 16) | ((n & 0xff) << 24)
 
-export class Crowd {
+export class MultiSourceSocket {
   /** Request slots as raw words in network byte order. Slot i starts at i * `outWords`. */
   readonly out: Int32Array
   readonly outWords = OUT_BYTES >> 2
@@ -33,7 +33,7 @@ export class Crowd {
   readonly in: Int32Array
   readonly inWords = IN_BYTES >> 2
   /** Number of datagrams that the kernel did not accept. */
-  refused = 0
+  sendFailures = 0
   private readonly calls: Calls
   private readonly fd: number
   private readonly control: Int32Array
@@ -44,7 +44,8 @@ export class Crowd {
   /** `bufferBytes` is the receive buffer size. Responses beyond it are dropped. */
   constructor(port: number, bufferBytes: number) {
     const calls = openCalls()
-    if (calls === undefined) throw new Error('sending from many source addresses needs Linux and the koffi package')
+    if (calls === undefined)
+      throw new Error('sending from many source addresses needs Linux and the koffi package')
     this.calls = calls
     const { libc, block } = calls
     const slots = block(BATCH * OUT_BYTES)
@@ -97,7 +98,7 @@ export class Crowd {
   /** Sends the first `count` requests and returns the number sent. */
   send(count: number): number {
     const sent = Math.max(0, this.calls.libc.sendmmsg(this.fd, this.sending.pointer, count, MSG_DONTWAIT))
-    this.refused += count - sent
+    this.sendFailures += count - sent
     return sent
   }
 

@@ -4,7 +4,7 @@
 
 import { type Model, pickTorrent } from '../../generator/model.ts'
 import { mix } from '../../generator/random.ts'
-import type { Crowd } from './multi-source-socket.ts'
+import type { MultiSourceSocket } from './multi-source-socket.ts'
 
 export const ANNOUNCE = 0x01000000
 const SCRAPE = 0x02000000
@@ -35,7 +35,7 @@ export class SourceAddresses {
   }
 }
 
-export function writeConnect(crowd: Crowd, i: number, from: number, transaction: number): void {
+export function writeConnect(crowd: MultiSourceSocket, i: number, from: number, transaction: number): void {
   const w = i * crowd.outWords
   crowd.out[w] = MAGIC_LO
   crowd.out[w + 1] = MAGIC_HI
@@ -46,7 +46,7 @@ export function writeConnect(crowd: Crowd, i: number, from: number, transaction:
 
 /** Writes the connection ID, action and transaction ID. Returns the word offset of the request. */
 function writeHead(
-  crowd: Crowd,
+  crowd: MultiSourceSocket,
   i: number,
   sources: SourceAddresses,
   source: number,
@@ -63,7 +63,7 @@ function writeHead(
 
 /** Writes an announce. The peer ID and key are derived from `peer`, and `port` is in host byte order. */
 export function writeAnnounce(
-  crowd: Crowd,
+  crowd: MultiSourceSocket,
   i: number,
   sources: SourceAddresses,
   source: number,
@@ -91,7 +91,7 @@ export function writeAnnounce(
 }
 
 export function writeScrape(
-  crowd: Crowd,
+  crowd: MultiSourceSocket,
   i: number,
   sources: SourceAddresses,
   source: number,

@@ -7,7 +7,7 @@
 export function fit(sizes: readonly { peers: number; bytes: number }[]): {
   fixed: number
   each: number
-  bend: { peers: number; share: number }
+  largestDeviation: { peers: number; share: number }
 } {
   const weighted = (pick: (size: (typeof sizes)[number]) => number): number =>
     sizes.reduce((sum, size) => sum + pick(size) / size.bytes ** 2, 0)
@@ -16,5 +16,9 @@ export function fit(sizes: readonly { peers: number; bytes: number }[]): {
   const each = weighted((s) => (s.peers - x) * (s.bytes - y)) / weighted((s) => (s.peers - x) ** 2)
   const start = y - each * x
   const off = sizes.map(({ peers, bytes }) => ({ peers, share: bytes / (start + each * peers) - 1 }))
-  return { fixed: start, each, bend: off.reduce((a, b) => (Math.abs(b.share) > Math.abs(a.share) ? b : a)) }
+  return {
+    fixed: start,
+    each,
+    largestDeviation: off.reduce((a, b) => (Math.abs(b.share) > Math.abs(a.share) ? b : a)),
+  }
 }

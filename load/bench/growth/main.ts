@@ -15,7 +15,7 @@ import { linePlot } from '../common/plot.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { shapeOf } from '../rivals/measurements.ts'
 import { runRounds } from '../rivals/rounds.ts'
-import { type Contender, findContenders, OURS } from '../rivals/servers.ts'
+import { type BenchClient, findClients, SKEP } from '../rivals/servers.ts'
 import { baseWork, openServerSet } from '../rivals/setup.ts'
 import { fit } from './linear-fit.ts'
 
@@ -38,24 +38,24 @@ const TORRENTS: readonly (readonly [number, number])[] = [
 ]
 const REPLICAS = [1, 3, 5, 7]
 
-type Options = { most: number; rounds: number; save?: boolean; folder?: string; pinned?: boolean }
+type Options = { maxPeers: number; rounds: number; save?: boolean; folder?: string; pinned?: boolean }
 
 const command = newCommand(
   'npm run bench -- growth',
   'Measure throughput, memory and disk use by table size, and joins by cluster size. See docs/performance/sizing.md.',
 )
-  .option('--most <peers>', 'Largest table size to measure.', wholeNumber(10_000), 50_000_000)
+  .option('--max-peers <n>', 'Largest table size to measure.', wholeNumber(10_000), 50_000_000)
   .option('--rounds <n>', 'Number of rounds per measurement.', wholeNumber(1), 3)
   .option('--folder <path>', "Directory for the trackers' data.")
   .option('--save', 'Save the tables, plots and raw data in load/results.')
   .option(PINNED, 'Internal: the process is already pinned to its core.')
 
-const say = (line: string): void => void process.stderr.write(`${line}\n`)
+const print = (line: string): void => void process.stderr.write(`${line}\n`)
 
 type Size = {
   readonly torrents: number
   readonly peers: number
-  readonly answersPerSecond: number
+  readonly responsesPerSecond: number
   readonly cpuUs: number
   readonly bytesPerPeer: number
   readonly joinUs: number
@@ -71,31 +71,31 @@ const bytesIn = (folder: string): number =>
   )
 
 async function sizeOf(
-  ours: Contender,
+  ours: BenchClient,
   [torrents, peers]: readonly [number, number],
   folder: string,
   { rounds, pinned }: Options,
 ): Promise<Size> {
-  say(`== ${short(peers)} peers in ${short(torrents)} torrents`)
+  print(`== ${short(peers)} peers in ${short(torrents)} torrents`)
   const servers = await openServerSet([ours], shapeOf(torrents, peers), NUMWANT, {
     folder,
     cores: pinned === true ? '0' : undefined,
     workers: 1,
     peerDetails: false,
-    say,
-    weighed: true,
+    print,
+    measuresMemory: true,
     memory: `${Math.max(1, Math.ceil((peers * 2 * BYTES_PER_PEER) / 2 ** 30))}GiB`,
   })
   try {
-    const { running, failed, bytesPerPeer, insertUs: joinUs } = servers.entrants[0]!
+    const { running, failed, bytesPerPeer, insertUs: joinUs } = servers.servers[0]!
     const [result] = await runRounds(servers, baseWork(NUMWANT), {
       rounds,
       warmMs: 100,
       ms: WINDOW_MS,
       seed: 1,
-      say: () => {},
+      print: () => {},
     })
-    const { answersPerSecond = Number.NaN, cpuUs = Number.NaN } = result ?? {}
+    const { responsesPerSecond = Number.NaN, cpuUs = Number.NaN } = result ?? {}
     await running.server.stop()
     const replicaDir = join(running.dataDir, 'data/replica')
     const disk = {
@@ -105,14 +105,14 @@ async function sizeOf(
     const size = {
       torrents,
       peers,
-      answersPerSecond,
+      responsesPerSecond,
       cpuUs,
       joinUs,
       bytesPerPeer,
       ...disk,
       failed: failed ?? result?.failed,
     }
-    say(rowOf(size).join('  '))
+    print(rowOf(size).join('  '))
     return size
   } finally {
     await servers.stop()
@@ -124,7 +124,7 @@ function rowOf(size: Size): string[] {
   if (size.failed !== undefined) return [...shape, size.failed]
   const costs = [fixed(size.cpuUs), fixed(size.joinUs, 1), fixed(size.bytesPerPeer, 1)]
   const disk = [size.logBytes, size.snapshotBytes].map((bytes) => fixed(bytes / 2 ** 20, 0))
-  return [...shape, short(size.answersPerSecond), ...costs, ...disk]
+  return [...shape, short(size.responsesPerSecond), ...costs, ...disk]
 }
 
 /**
@@ -133,7 +133,7 @@ function rowOf(size: Size): string[] {
  */
 async function byReplicas(folder: string): Promise<[number, number, number, number][]> {
   const joins: [number, number, number, number][] = []
-  const settings = { folder, say, seed: 1, rounds: 3, windowMs: 700, kills: 0, moves: 0, full: false }
+  const settings = { folder, print, seed: 1, rounds: 3, windowMs: 700, kills: 0, moves: 0, full: false }
   // The replicas share all cores.
   unpin()
   for (const replicas of REPLICAS) {
@@ -145,10 +145,10 @@ async function byReplicas(folder: string): Promise<[number, number, number, numb
 
 async function run(options: Options): Promise<number> {
   const folder = mkdtempSync(join(options.folder ?? tmpdir(), 'skep-growth-'))
-  const { contenders } = await findContenders({ build: false, only: [OURS] })
-  const ours = contenders[0]!
+  const { clients } = await findClients({ build: false, only: [SKEP] })
+  const ours = clients[0]!
   const fits = ([, peers]: readonly [number, number]): boolean =>
-    peers <= options.most && peers * 3 * BYTES_PER_PEER < totalmem()
+    peers <= options.maxPeers && peers * 3 * BYTES_PER_PEER < totalmem()
   try {
     const sizes: Size[] = []
     for (const size of PEERS.filter(fits)) sizes.push(await sizeOf(ours, size, folder, options))
@@ -168,7 +168,7 @@ async function run(options: Options): Promise<number> {
     ]
     const text = [
       table(head, [...sizes, ...shapes].map(rowOf)),
-      `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes per peer; largest deviation from this fit: ${(line.bend.share * 100).toFixed(0)} % at ${short(line.bend.peers)} peers\n`,
+      `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes per peer; largest deviation from this fit: ${(line.largestDeviation.share * 100).toFixed(0)} % at ${short(line.largestDeviation.peers)} peers\n`,
       table(
         ['replicas', 'first joins/s', 'CPU us, all', 'p99 ms'],
         joins.map(([n, rate, us, ms]) => [String(n), short(rate), fixed(us, 1), fixed(ms, 1)]),
@@ -181,13 +181,13 @@ async function run(options: Options): Promise<number> {
       const picture = linePlot({
         title: 'CPU time per response by table size',
         unit: 'CPU us',
-        across: 'peers, powers of ten',
+        xLabel: 'peers, powers of ten',
         series: [{ name: 'response', points }],
       })
       const raw = { sizes, shapes, joins, line }
-      const pictures = { 'growth.svg': picture }
-      say(
-        `saved in ${saveResult('growth', { title: 'Resource use by table size', command: invocationOf('growth'), text, raw, pictures })}`,
+      const images = { 'growth.svg': picture }
+      print(
+        `saved in ${saveResult('growth', { title: 'Resource use by table size', command: invocationOf('growth'), text, raw, images })}`,
       )
     }
     return [...sizes, ...shapes].some(({ failed }) => failed !== undefined) ? 1 : 0

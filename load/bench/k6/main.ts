@@ -22,7 +22,7 @@ import { MANY_ANNOUNCES } from '../../k6/records.ts'
 import { processSeconds, residentBytes } from '../../stats/process-cost.ts'
 import { fixed, short, table } from '../../stats/table.ts'
 import { saveResult } from '../common/results.ts'
-import { findContenders, OURS } from '../rivals/servers.ts'
+import { findClients, SKEP } from '../rivals/servers.ts'
 
 type Variant = {
   readonly name: string
@@ -32,16 +32,34 @@ type Variant = {
   /** Minimum announces per CPU second of k6 and the bridge together. */
   readonly goal?: number
   /** Maximum resident memory of k6, in megabytes. */
-  readonly memoryMost?: number
+  readonly maxMemoryMb?: number
 }
 
 /** GOGC settings for k6: infrequent collection for speed, and frequent collection for thousands of VUs. */
 const [GC_RARELY, GC_OFTEN] = [{ GOGC: '400' }, { GOGC: '25' }]
 const VARIANTS: readonly Variant[] = [
-  { name: 'one per iteration', script: 'cost', vus: 10, env: { WAY: 'iteration', ...GC_RARELY }, goal: 3000 },
-  { name: '60 per iteration', script: 'cost', vus: 4, env: { WAY: 'coalesced', ...GC_RARELY }, goal: 25_000 },
-  { name: 'batches, quantiles', script: 'cost', vus: 4, env: { WAY: 'quantiles' }, goal: 150_000 },
-  { name: 'batches, one sample per request', script: 'cost', vus: 4, env: { WAY: 'samples' }, goal: 60_000 },
+  {
+    name: 'one per iteration',
+    script: 'cost',
+    vus: 10,
+    env: { VARIANT: 'iteration', ...GC_RARELY },
+    goal: 3000,
+  },
+  {
+    name: '60 per iteration',
+    script: 'cost',
+    vus: 4,
+    env: { VARIANT: 'coalesced', ...GC_RARELY },
+    goal: 25_000,
+  },
+  { name: 'batches, quantiles', script: 'cost', vus: 4, env: { VARIANT: 'quantiles' }, goal: 150_000 },
+  {
+    name: 'batches, one sample per request',
+    script: 'cost',
+    vus: 4,
+    env: { VARIANT: 'samples' },
+    goal: 60_000,
+  },
   {
     name: 'WebSocket, one at a time',
     script: 'cost-websocket',
@@ -56,13 +74,19 @@ const VARIANTS: readonly Variant[] = [
     env: { TOGETHER: '60', ...GC_RARELY },
     goal: 25_000,
   },
-  { name: '1,000 VUs', script: 'cost', vus: 1000, env: { WAY: 'iteration', ...GC_OFTEN }, memoryMost: 160 },
+  {
+    name: '1,000 VUs',
+    script: 'cost',
+    vus: 1000,
+    env: { VARIANT: 'iteration', ...GC_OFTEN },
+    maxMemoryMb: 160,
+  },
   {
     name: '1,000 VUs with a socket',
     script: 'cost-websocket',
     vus: 1000,
     env: { TOGETHER: '1', ...GC_OFTEN },
-    memoryMost: 260,
+    maxMemoryMb: 260,
   },
 ]
 const MEGABYTE = 1e6
@@ -72,7 +96,7 @@ const START_TIMEOUT_MS = 60_000
 const COST_PEERS = 10_000
 
 type Row = {
-  readonly way: string
+  readonly behavior: string
   /** Announces per CPU second of k6 and the bridge together. */
   readonly perCpuSecond: number
   readonly goal: number | null
@@ -135,7 +159,7 @@ async function measure(
     const count = after.count - before.count
     const [ofK6, ofBridge] = [after.k6 - before.k6, after.bridge - before.bridge]
     return {
-      way: variant.name,
+      behavior: variant.name,
       perCpuSecond: count / (ofK6 + ofBridge),
       goal: variant.goal ?? null,
       k6Us: (ofK6 * 1e6) / count,
@@ -162,19 +186,19 @@ const waitForFile = (file: string): Promise<string> =>
 const verdict = (row: Row, variant: Variant): string => {
   const met =
     row.perCpuSecond >= (variant.goal ?? 0) &&
-    row.k6Megabytes <= (variant.memoryMost ?? Number.POSITIVE_INFINITY) &&
+    row.k6Megabytes <= (variant.maxMemoryMb ?? Number.POSITIVE_INFINITY) &&
     row.bridgeMegabytes <= MAX_BRIDGE_MEGABYTES
   return met ? 'yes' : 'NO'
 }
 
 function describe(rows: readonly Row[]): string {
   const lines = rows.map((row) => {
-    const variant = VARIANTS.find(({ name }) => name === row.way)!
+    const variant = VARIANTS.find(({ name }) => name === row.behavior)!
     return [
-      ...[row.way, short(row.perCpuSecond), variant.goal === undefined ? '' : short(variant.goal)],
+      ...[row.behavior, short(row.perCpuSecond), variant.goal === undefined ? '' : short(variant.goal)],
       ...[fixed(row.k6Us, 1), fixed(row.bridgeUs, 1), short(row.perSecond)],
       ...[
-        `${fixed(row.k6Megabytes, 0)}${variant.memoryMost === undefined ? '' : ` of ${variant.memoryMost}`}`,
+        `${fixed(row.k6Megabytes, 0)}${variant.maxMemoryMb === undefined ? '' : ` of ${variant.maxMemoryMb}`}`,
       ],
       ...[fixed(row.bridgeMegabytes, 0), verdict(row, variant)],
     ]
@@ -194,7 +218,10 @@ function describe(rows: readonly Row[]): string {
 }
 
 async function main(args: string[]): Promise<number> {
-  const program = newCommand('npm run bench -- k6', 'Measure the announces per CPU-second of k6 and the bridge.')
+  const program = newCommand(
+    'npm run bench -- k6',
+    'Measure the announces per CPU-second of k6 and the bridge.',
+  )
     .option('--seconds <s>', 'Measured time per variant.', wholeNumber(1, 30), 5)
     .option(
       '--only <text>',
@@ -211,8 +238,8 @@ async function main(args: string[]): Promise<number> {
     return UNAVAILABLE
   }
   const folder = mkdtempSync(join(tmpdir(), 'skep-bench-k6-'))
-  const { contenders } = await findContenders({ build: false, only: [OURS] })
-  const { port, httpPort, server } = await contenders[0]!.start(folder, {
+  const { clients } = await findClients({ build: false, only: [SKEP] })
+  const { port, httpPort, server } = await clients[0]!.start(folder, {
     model: buildModel({ torrents: 1, peers: 1, skew: 1, seeders: 0, seed: 1 }),
     echoPeers: 0,
     cores: undefined,

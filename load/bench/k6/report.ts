@@ -118,7 +118,7 @@ function udpPlots({ lines, lineSeconds }: Report): string[] {
       title: 'Requests per second',
       unit: '1/s',
       width: PLOT_WIDTH,
-      across: 'seconds',
+      xLabel: 'seconds',
       series: [
         { name: 'sent', points: over(({ sent }) => sent / lineSeconds) },
         { name: 'answered', points: over(({ answered }) => answered / lineSeconds) },
@@ -129,7 +129,7 @@ function udpPlots({ lines, lineSeconds }: Report): string[] {
       title: 'Announce latency',
       unit: 'ms',
       width: PLOT_WIDTH,
-      across: 'seconds',
+      xLabel: 'seconds',
       log: true,
       series: [
         { name: 'half', points: over(({ p50 }) => p50) },

@@ -39,7 +39,7 @@ test('the steady, life, sessions and http scenarios pass against a real tracker 
     udpPort,
     httpPort,
     hosts: ['127.0.0.1'],
-    more: ['--memory', '64MiB', '--udp-workers', '1'],
+    extraFlags: ['--memory', '64MiB', '--udp-workers', '1'],
   })
   t.after(() => tracker.program.stop())
   await trackerReady(tracker)
@@ -76,10 +76,10 @@ async function run(
     timeoutMs: 1000,
     retransmitMs: 15_000,
     window: 64,
-    rateMost: 100_000,
+    maxRate: 100_000,
     sources: 4,
     engine: 'auto',
-    owned: false,
+    allowRemoteTrackers: false,
   })
   t.after(() => bridge.close())
   const script = join(import.meta.dirname, '../../k6/scenarios', `${scenario}.ts`)

@@ -41,17 +41,18 @@ const names = (): string[] =>
 function readDuration(text: string): number {
   const [, count, unit = 's'] = /^(\d+)([smh])?$/.exec(text) ?? []
   const seconds = Number(count) * { s: 1, m: 60, h: 3600 }[unit as 's']
-  if (!(seconds >= 1 && seconds <= 86_400)) throw new InvalidArgumentError('It must be a duration such as 60s, 5m or 1h')
+  if (!(seconds >= 1 && seconds <= 86_400))
+    throw new InvalidArgumentError('It must be a duration such as 60s, 5m or 1h')
   return seconds
 }
 
 function command(): Command {
-  return newCommand(
-    'npm run k6 --',
-    'Load-test a tracker with an unmodified k6, and verify its responses.',
-  )
+  return newCommand('npm run k6 --', 'Load-test a tracker with an unmodified k6, and verify its responses.')
     .argument('[scenario]', names().join(', '))
-    .option('--target <url>', 'The tracker to test. By default, the one that skep start runs on this machine.')
+    .option(
+      '--target <url>',
+      'The tracker to test. By default, the one that skep start runs on this machine.',
+    )
     .option('--duration <time>', 'Duration, such as 60s or 5m.', readDuration, 30)
     .option(
       '--rate <n>',
@@ -59,8 +60,18 @@ function command(): Command {
       wholeNumber(1, 1_000_000),
     )
     .option('--p99 <ms>', 'Threshold for the 99th percentile of announce latency.', wholeNumber(1, 60_000))
-    .option('--timeout <s>', 'Time after which a request without a response counts as lost.', wholeNumber(1, 60), 5)
-    .option('--seed <n>', 'Seed for the torrents and peers. 0 picks a random seed.', wholeNumber(0, 2 ** 31 - 1), 0)
+    .option(
+      '--timeout <s>',
+      'Time after which a request without a response counts as lost.',
+      wholeNumber(1, 60),
+      5,
+    )
+    .option(
+      '--seed <n>',
+      'Seed for the torrents and peers. 0 picks a random seed.',
+      wholeNumber(0, 2 ** 31 - 1),
+      0,
+    )
     .option('--report <folder>', 'Directory for the summary.', 'k6-results')
     .option('--get', 'Install k6 with micromamba if it is missing.')
     .option('--build', 'Build k6 with Go if it is missing. This takes minutes.')
@@ -97,10 +108,10 @@ async function run(k6: string, scenario: string, options: Options): Promise<numb
     timeoutMs: options.timeout * 1000,
     retransmitMs: 15_000,
     window: 192,
-    rateMost: 1_000_000,
+    maxRate: 1_000_000,
     sources: 8,
     engine: 'auto',
-    owned: options.iOwnThisTracker === true,
+    allowRemoteTrackers: options.iOwnThisTracker === true,
   })
   const folder = mkdtempSync(join(tmpdir(), 'skep-k6-'))
   try {

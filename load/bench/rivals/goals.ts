@@ -4,7 +4,7 @@
 import type { SyncedWrites } from './disk.ts'
 import type { JoinRow, LatencyRow, MemoryRow, RateRow, ScalingRow, ShapeRow } from './measurements.ts'
 import type { ServerResult } from './rounds.ts'
-import { ECHO, OURS } from './servers.ts'
+import { ECHO, SKEP } from './servers.ts'
 
 export type Results = {
   shapes: Partial<Record<'hot' | 'cold' | 'large', ShapeRow>>
@@ -19,8 +19,8 @@ export type Goal = {
   readonly what: string
   readonly measured: number
   readonly unit: string
-  readonly least?: number
-  readonly most?: number
+  readonly min?: number
+  readonly max?: number
   /** Undefined if the value could not be measured in this run. */
   readonly met: boolean | undefined
 }
@@ -42,29 +42,34 @@ export const goalAtMost = (what: string, measured: number, limit: number, unit: 
   what,
   measured,
   unit,
-  most: limit,
+  max: limit,
   met: Number.isFinite(measured) ? measured <= limit : undefined,
 })
 export const goalAtLeast = (what: string, measured: number, limit: number, unit: string): Goal => ({
   what,
   measured,
   unit,
-  least: limit,
+  min: limit,
   met: Number.isFinite(measured) ? measured >= limit : undefined,
 })
 
-const find = (standings: readonly ServerResult[] | undefined, name: string): ServerResult | undefined =>
-  standings?.find((standing) => standing.name === name && standing.failed === undefined)
+const find = (results: readonly ServerResult[] | undefined, name: string): ServerResult | undefined =>
+  results?.find((result) => result.name === name && result.failed === undefined)
 
 export function goals(results: Results): Goal[] {
   const list: Goal[] = []
   for (const key of ['hot', 'cold', 'large'] as const) {
     const row = results.shapes[key]
     if (row === undefined) continue
-    const ours = find(row.standings, OURS)
+    const ours = find(row.results, SKEP)
     if (key !== 'large')
       list.push(
-        goalAtMost(`${row.name}: CPU above the echo server`, ours?.overEchoUs ?? Number.NaN, MAX_OVER_ECHO_US[key], 'us'),
+        goalAtMost(
+          `${row.name}: CPU above the echo server`,
+          ours?.overEchoUs ?? Number.NaN,
+          MAX_OVER_ECHO_US[key],
+          'us',
+        ),
       )
     list.push(
       goalAtLeast(
@@ -75,18 +80,18 @@ export function goals(results: Results): Goal[] {
       ),
     )
     if (key !== 'hot')
-      for (const rival of row.standings.filter(({ name }) => name !== OURS && name !== ECHO))
+      for (const rival of row.results.filter(({ name }) => name !== SKEP && name !== ECHO))
         list.push(
           goalAtLeast(
             `${row.name}: times ${rival.name}`,
-            rival.failed === undefined && ours !== undefined ? rival.timesOurs : Number.NaN,
+            rival.failed === undefined && ours !== undefined ? rival.cpuRelativeToSkep : Number.NaN,
             MIN_SPEED_OF_RIVALS[key],
             'x',
           ),
         )
   }
   for (const row of results.rates) {
-    const ours = find(row.standings, OURS)
+    const ours = find(row.results, SKEP)
     list.push(
       goalAtLeast(
         `${row.name}: speed relative to the echo server`,
@@ -100,7 +105,7 @@ export function goals(results: Results): Goal[] {
     if (busy <= 0.5) list.push(goalAtMost(`${row.name}: p99`, ours!.p99Ms, MAX_FIXED_RATE_P99_MS, 'ms'))
   }
   for (const row of results.memory) {
-    if (!row.name.startsWith(OURS)) continue
+    if (!row.name.startsWith(SKEP)) continue
     const off = row.peers >= 5_000_000 ? MAX_PEER_BYTES_10M : MAX_PEER_BYTES
     list.push(
       goalAtMost(
@@ -113,8 +118,8 @@ export function goals(results: Results): Goal[] {
   }
   if (results.joins !== undefined) list.push(...joinGoals(results.joins))
   if (Array.isArray(results.scaling))
-    for (const { workers, timesOne } of results.scaling)
-      list.push(goalAtLeast(`${workers} workers: speed per core`, timesOne / workers, MIN_SCALING, 'x'))
+    for (const { workers, speedup } of results.scaling)
+      list.push(goalAtLeast(`${workers} workers: speed per core`, speedup / workers, MIN_SCALING, 'x'))
   return list
 }
 

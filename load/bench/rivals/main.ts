@@ -23,7 +23,7 @@ import {
   shapeRow,
 } from './measurements.ts'
 import { printGoals, printResults } from './report.ts'
-import { type Contender, ECHO, findContenders, OURS, SERVER_NAMES } from './servers.ts'
+import { type BenchClient, ECHO, findClients, SERVER_NAMES, SKEP } from './servers.ts'
 
 const ROWS = ['hot', 'cold', 'large', 'rates', 'latency', 'joins', 'memory', 'scaling', 'http'] as const
 type RowName = (typeof ROWS)[number]
@@ -67,13 +67,13 @@ const command = newCommand(
   .addHelpText('after', '\nExit codes: 0 measured, 1 Skep failed its checks or did not run, 64 usage error.')
 
 async function run(options: Options): Promise<number> {
-  const say = (line: string): void => void process.stderr.write(`${line}\n`)
+  const print = (line: string): void => void process.stderr.write(`${line}\n`)
   const rows = new Set<RowName>(
     options.quick === true
       ? options.rows.filter((row) => !['cold', 'large', 'scaling', 'http'].includes(row))
       : options.rows,
   )
-  const { contenders, missing } = await findContenders({
+  const { clients, missing } = await findClients({
     build: options.quick !== true,
     ...(options.only === undefined ? {} : { only: options.only }),
     ...(options.beside === undefined ? {} : { beside: options.beside }),
@@ -85,12 +85,12 @@ async function run(options: Options): Promise<number> {
     windowMs: 500,
     cores: options.pinned === true ? '0' : undefined,
     seed: options.seed,
-    say,
+    print,
   }
   const results: Results = { shapes: {}, rates: [], latency: [], memory: [] }
   try {
-    for (const why of missing) say(`skipped: ${why}`)
-    await measureAll(rows, contenders, settings, results, options.full === true)
+    for (const reason of missing) print(`skipped: ${reason}`)
+    await measureAll(rows, clients, settings, results, options.full === true)
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
@@ -99,12 +99,12 @@ async function run(options: Options): Promise<number> {
     printResults(results),
     printGoals(reached),
     rows.has('http') ? http() : '',
-    ...missing.map((why) => `skipped: ${why}\n`),
+    ...missing.map((reason) => `skipped: ${reason}\n`),
   ].join('')
   process.stdout.write(`\n${machine()}\n${text}`)
   const raw = { results, goals: reached, missing }
   if (options.save === true)
-    say(
+    print(
       `saved in ${saveResult('rivals', { title: 'Skep compared with other trackers', command: invocationOf('rivals'), text, raw })}`,
     )
   if (options.json !== undefined)
@@ -112,24 +112,24 @@ async function run(options: Options): Promise<number> {
       options.json,
       `${JSON.stringify({ machine: machine(), date: new Date().toISOString(), ...raw }, null, 2)}\n`,
     )
-  const failed = Object.values(results.shapes).flatMap(({ standings }) =>
-    standings.filter(({ name, failed }) => name === OURS && failed !== undefined),
+  const failed = Object.values(results.shapes).flatMap(({ results }) =>
+    results.filter(({ name, failed }) => name === SKEP && failed !== undefined),
   )
-  for (const { failed: why } of failed) say(`${OURS} could not be measured: ${why}`)
+  for (const { failed: reason } of failed) print(`${SKEP} could not be measured: ${reason}`)
   return failed.length === 0 ? 0 : 1
 }
 
 async function measureAll(
   rows: ReadonlySet<RowName>,
-  contenders: readonly Contender[],
+  clients: readonly BenchClient[],
   settings: BenchSettings,
   results: Results,
   full: boolean,
 ): Promise<void> {
-  const quick = contenders.filter(({ slow }) => slow !== true)
-  const ours = contenders.find(({ name }) => name === OURS)
+  const quick = clients.filter(({ slow }) => slow !== true)
+  const ours = clients.find(({ name }) => name === SKEP)
   if (rows.has('hot') || rows.has('rates') || rows.has('latency'))
-    results.shapes.hot = await shapeRow('hot', contenders, settings, async (field, row) => {
+    results.shapes.hot = await shapeRow('hot', clients, settings, async (field, row) => {
       if (rows.has('rates'))
         for (const rate of [20_000, 40_000]) results.rates.push(await rateRow(field, rate, settings))
       if (rows.has('latency')) results.latency = await latencyRows(field, row, settings)
@@ -137,19 +137,19 @@ async function measureAll(
   for (const which of ['cold', 'large'] as const)
     if (rows.has(which)) results.shapes[which] = await shapeRow(which, quick, settings)
   if (ours === undefined) return
-  const trees = contenders.filter(({ name }) => name.startsWith(OURS))
+  const trees = clients.filter(({ name }) => name.startsWith(SKEP))
   if (rows.has('joins')) results.joins = await joinRows(trees, settings)
   if (rows.has('memory')) {
     for (const details of [false, true])
       results.memory.push(await memoryRow(ours, 100_000, 1_000_000, details, settings))
     if (full) results.memory.push(await memoryRow(ours, 1_000_000, 10_000_000, false, settings))
-    const others = contenders.filter(({ name }) => name !== OURS && name !== ECHO)
-    for (const standing of results.shapes.cold?.standings ?? [])
-      if (others.some(({ name }) => name === standing.name))
+    const others = clients.filter(({ name }) => name !== SKEP && name !== ECHO)
+    for (const result of results.shapes.cold?.results ?? [])
+      if (others.some(({ name }) => name === result.name))
         results.memory.push({
-          name: `${standing.name}, 1M peers in 100k torrents`,
+          name: `${result.name}, 1M peers in 100k torrents`,
           peers: 1_000_000,
-          bytesPerPeer: standing.bytesPerPeer,
+          bytesPerPeer: result.bytesPerPeer,
         })
   }
   if (rows.has('scaling')) results.scaling = await scalingRows(ours, settings)

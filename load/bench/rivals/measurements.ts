@@ -4,11 +4,11 @@
 import { cpus } from 'node:os'
 import { type Measured, measure } from '../../generator/measure.ts'
 import type { Shape } from '../../generator/model.ts'
-import type { Work } from '../../generator/sender.ts'
+import type { Workload } from '../../generator/sender.ts'
 import { median } from '../../stats/statistics.ts'
 import { type SyncedWrites, syncedWrites } from './disk.ts'
 import { runRounds, type ServerResult } from './rounds.ts'
-import { type Contender, OURS } from './servers.ts'
+import { type BenchClient, SKEP } from './servers.ts'
 import { baseWork, openServerSet, type ServerSet } from './setup.ts'
 
 export type BenchSettings = {
@@ -18,16 +18,16 @@ export type BenchSettings = {
   readonly windowMs: number
   readonly cores: string | undefined
   readonly seed: number
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
 }
 
 export type ShapeRow = {
   readonly name: string
   readonly shape: Shape
   readonly numwant: number
-  readonly standings: ServerResult[]
+  readonly results: ServerResult[]
 }
-export type RateRow = { readonly name: string; readonly rate: number; readonly standings: ServerResult[] }
+export type RateRow = { readonly name: string; readonly rate: number; readonly results: ServerResult[] }
 export type LatencyRow = {
   readonly name: string
   readonly rate: number
@@ -42,7 +42,7 @@ export type JoinRow = {
   readonly joinsPerSecond: number
   readonly cpuUs: number
   /** This server's CPU time divided by this tree's, paired by round. */
-  readonly timesOurs: number
+  readonly cpuRelativeToSkep: number
   readonly p50Ms: number
   readonly p99Ms: number
   readonly loss: number
@@ -51,10 +51,10 @@ export type JoinRow = {
 export type MemoryRow = { readonly name: string; readonly peers: number; readonly bytesPerPeer: number }
 export type ScalingRow = {
   readonly workers: number
-  readonly answersPerSecond: number
+  readonly responsesPerSecond: number
   readonly cpuUs: number
   /** Throughput divided by that of one worker, paired by round. */
-  readonly timesOne: number
+  readonly speedup: number
 }
 
 const SHAPES = {
@@ -88,7 +88,7 @@ const start = (
   workers: more.workers ?? 1,
   peerDetails: more.details ?? false,
   memory: more.memory ?? '1GiB',
-  say: settings.say,
+  print: settings.print,
 })
 
 /**
@@ -97,21 +97,21 @@ const start = (
  */
 export async function shapeRow(
   which: keyof typeof SHAPES,
-  contenders: readonly Contender[],
+  clients: readonly BenchClient[],
   settings: BenchSettings,
   also: (servers: ServerSet, row: ShapeRow) => Promise<void> = async () => {},
 ): Promise<ShapeRow> {
   const { name, torrents, peers, numwant } = SHAPES[which]
   const shape = shapeOf(torrents, peers)
-  settings.say(`== ${name}`)
-  const servers = await openServerSet(contenders, shape, numwant, start(settings))
+  settings.print(`== ${name}`)
+  const servers = await openServerSet(clients, shape, numwant, start(settings))
   try {
-    const standings = await runRounds(servers, baseWork(numwant), {
+    const results = await runRounds(servers, baseWork(numwant), {
       ...settings,
       warmMs: WARM_MS,
       ms: settings.windowMs,
     })
-    const row = { name, shape, numwant, standings }
+    const row = { name, shape, numwant, results }
     await also(servers, row)
     return row
   } finally {
@@ -121,10 +121,10 @@ export async function shapeRow(
 
 /** Measures a fixed request rate on servers that are already loaded. */
 export async function rateRow(servers: ServerSet, rate: number, settings: BenchSettings): Promise<RateRow> {
-  settings.say(`== fixed ${rate} requests/s`)
-  const work: Work = { ...baseWork(30), rate, burst: RATE_BURST, window: RATE_WINDOW }
-  const standings = await runRounds(servers, work, { ...settings, warmMs: WARM_MS, ms: settings.windowMs })
-  return { name: `fixed ${rate}/s offered`, rate, standings }
+  settings.print(`== fixed ${rate} requests/s`)
+  const work: Workload = { ...baseWork(30), rate, burst: RATE_BURST, window: RATE_WINDOW }
+  const results = await runRounds(servers, work, { ...settings, warmMs: WARM_MS, ms: settings.windowMs })
+  return { name: `fixed ${rate}/s offered`, rate, results }
 }
 
 /** Measures each server's latency at half of its saturated throughput. */
@@ -133,14 +133,13 @@ export async function latencyRows(
   row: ShapeRow,
   settings: BenchSettings,
 ): Promise<LatencyRow[]> {
-  settings.say('== latency at half load')
+  settings.print('== latency at half load')
   const rows: LatencyRow[] = []
-  for (const { running, generator, failed } of servers.entrants) {
-    const best =
-      row.standings.find((standing) => standing.name === running.name)?.answersPerSecond ?? Number.NaN
+  for (const { running, generator, failed } of servers.servers) {
+    const best = row.results.find((result) => result.name === running.name)?.responsesPerSecond ?? Number.NaN
     if (failed !== undefined || !Number.isFinite(best)) continue
     const rate = Math.round(best / 2)
-    const work: Work = { ...baseWork(30), rate, window: RATE_WINDOW, verify: running.name === OURS }
+    const work: Workload = { ...baseWork(30), rate, window: RATE_WINDOW, verify: running.name === SKEP }
     const runs: Measured[] = []
     for (let i = 0; i < 3; i++)
       runs.push(
@@ -163,42 +162,42 @@ export async function latencyRows(
  * disk's synced write latency. The first of `trees` is this tree, and the others are interleaved with it.
  */
 export async function joinRows(
-  trees: readonly Contender[],
+  trees: readonly BenchClient[],
   settings: BenchSettings,
 ): Promise<{ rows: JoinRow[]; beside: JoinRow[]; disk: SyncedWrites }> {
-  settings.say('== first joins of new peers')
+  settings.print('== first joins of new peers')
   const servers = await openServerSet(trees, shapeOf(10_000, 20_000), 30, start(settings))
   try {
     const [rows, beside]: [JoinRow[], JoinRow[]] = [[], []]
     const rounds = Math.min(settings.rounds, MAX_JOIN_ROUNDS)
-    const measureJoins = async (name: string, work: Work): Promise<JoinRow> => {
-      const standings = await runRounds(servers, work, { ...settings, rounds, warmMs: 300, ms: 1000 })
-      const [own, ...others] = standings.map((standing) => joinRowOf(name, work.rate, standing))
-      settings.say(`${name}: ${own!.joinsPerSecond.toFixed(0)} joins/s, ${own!.cpuUs.toFixed(2)} us`)
+    const measureJoins = async (name: string, work: Workload): Promise<JoinRow> => {
+      const results = await runRounds(servers, work, { ...settings, rounds, warmMs: 300, ms: 1000 })
+      const [own, ...others] = results.map((result) => joinRowOf(name, work.rate, result))
+      settings.print(`${name}: ${own!.joinsPerSecond.toFixed(0)} joins/s, ${own!.cpuUs.toFixed(2)} us`)
       rows.push(own!)
       beside.push(...others)
       return own!
     }
-    const joins: Work = { ...baseWork(30), mix: [1, 0, 0], joinsPermille: 1000, timeoutMs: 5000 }
+    const joins: Workload = { ...baseWork(30), mix: [1, 0, 0], joinsPermille: 1000, timeoutMs: 5000 }
     const { joinsPerSecond } = await measureJoins('saturated', { ...joins, window: 128 })
     const paced = { ...joins, window: RATE_WINDOW, burst: RATE_BURST }
     await measureJoins('30,000/s offered', { ...paced, rate: 30_000 })
     await measureJoins('half load', { ...paced, rate: Math.max(1000, Math.round(joinsPerSecond / 2)) })
-    return { rows, beside, disk: syncedWrites(servers.entrants[0]!.running.dataDir, 16_384, 300) }
+    return { rows, beside, disk: syncedWrites(servers.servers[0]!.running.dataDir, 16_384, 300) }
   } finally {
     await servers.stop()
   }
 }
 
 /** Converts a server's result to a row. Throws if the server failed verification. */
-function joinRowOf(name: string, rate: number, standing: ServerResult): JoinRow {
-  const { rounds, failed, cpuUs, timesOurs, p50Ms, p99Ms } = standing
-  if (failed !== undefined) throw new Error(`${standing.name} ${failed}`)
+function joinRowOf(name: string, rate: number, result: ServerResult): JoinRow {
+  const { rounds, failed, cpuUs, cpuRelativeToSkep, p50Ms, p99Ms } = result
+  if (failed !== undefined) throw new Error(`${result.name} ${failed}`)
   return {
-    name: standing.name === OURS ? name : `${name}, ${standing.name}`,
+    name: result.name === SKEP ? name : `${name}, ${result.name}`,
     rate,
     cpuUs,
-    timesOurs,
+    cpuRelativeToSkep,
     p50Ms,
     p99Ms,
     joinsPerSecond: median(rounds.map((m) => m.joinsPerSecond)),
@@ -209,32 +208,35 @@ function joinRowOf(name: string, rate: number, standing: ServerResult): JoinRow 
 
 /** Measures the resident bytes added per peer. */
 export async function memoryRow(
-  ours: Contender,
+  ours: BenchClient,
   torrents: number,
   peers: number,
   details: boolean,
   settings: BenchSettings,
 ): Promise<MemoryRow> {
-  const name = `${OURS}, ${peers / 1e6}M peers in ${torrents / 1000}k torrents, details ${details ? 'on' : 'off'}`
-  settings.say(`== memory: ${name}`)
+  const name = `${SKEP}, ${peers / 1e6}M peers in ${torrents / 1000}k torrents, details ${details ? 'on' : 'off'}`
+  settings.print(`== memory: ${name}`)
   const memory = peers > 2_000_000 ? '4GiB' : '1GiB'
-  const options = { ...start(settings, { details, memory }), weighed: true }
+  const options = { ...start(settings, { details, memory }), measuresMemory: true }
   const servers = await openServerSet([ours], shapeOf(torrents, peers), 0, options)
   await servers.stop()
-  return { name, peers, bytesPerPeer: servers.entrants[0]!.bytesPerPeer }
+  return { name, peers, bytesPerPeer: servers.servers[0]!.bytesPerPeer }
 }
 
 /**
  * Measures throughput with two or more workers, as far as cores allow. The generator keeps the last core. On
  * a two-core machine, the second worker shares that core.
  */
-export async function scalingRows(ours: Contender, settings: BenchSettings): Promise<ScalingRow[] | string> {
+export async function scalingRows(
+  ours: BenchClient,
+  settings: BenchSettings,
+): Promise<ScalingRow[] | string> {
   if (cpus().length < 2) return 'scaling needs two cores or more'
   const rows: ScalingRow[] = []
   for (let workers = 2; workers <= Math.max(2, cpus().length - 1); workers++) {
-    settings.say(`== scaling: ${workers} workers, alternating with one worker`)
-    const many: Contender = {
-      name: `${OURS}-${workers}`,
+    settings.print(`== scaling: ${workers} workers, alternating with one worker`)
+    const many: BenchClient = {
+      name: `${SKEP}-${workers}`,
       start: async (folder, options) => ({
         ...(await ours.start(folder, { ...options, workers, cores: `0-${workers - 1}` })),
         name: many.name,
@@ -248,9 +250,9 @@ export async function scalingRows(ours: Contender, settings: BenchSettings): Pro
         warmMs: WARM_MS,
         ms: settings.windowMs,
       })
-      const { answersPerSecond, cpuUs, rounds } = all!
-      const timesOne = median(rounds.map((m, i) => m.answersPerSecond / one!.rounds[i]!.answersPerSecond))
-      rows.push({ workers, answersPerSecond, cpuUs, timesOne })
+      const { responsesPerSecond, cpuUs, rounds } = all!
+      const speedup = median(rounds.map((m, i) => m.responsesPerSecond / one!.rounds[i]!.responsesPerSecond))
+      rows.push({ workers, responsesPerSecond, cpuUs, speedup })
     } finally {
       await servers.stop()
     }

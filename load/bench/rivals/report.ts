@@ -5,7 +5,7 @@ import { fixed, short, table } from '../../stats/table.ts'
 import type { Goal, Results } from './goals.ts'
 import type { ShapeRow } from './measurements.ts'
 import type { ServerResult } from './rounds.ts'
-import { ECHO, OURS } from './servers.ts'
+import { ECHO, SKEP } from './servers.ts'
 
 const HEAD = [
   'contender',
@@ -20,33 +20,33 @@ const HEAD = [
   'insert us',
 ]
 
-function standingCells(standing: ServerResult): string[] {
-  const { name } = standing
-  if (standing.failed !== undefined) return [name, 'none:', standing.failed]
-  const [low, high] = standing.overEchoQuartiles
+function resultCells(result: ServerResult): string[] {
+  const { name } = result
+  if (result.failed !== undefined) return [name, 'none:', result.failed]
+  const [low, high] = result.overEchoQuartiles
   return [
     name,
-    short(standing.answersPerSecond),
-    fixed(standing.cpuUs),
-    name === ECHO ? '-' : fixed(standing.overEchoUs),
+    short(result.responsesPerSecond),
+    fixed(result.cpuUs),
+    name === ECHO ? '-' : fixed(result.overEchoUs),
     name === ECHO ? '-' : `${fixed(low)}..${fixed(high)}`,
-    fixed(standing.speedOfEcho),
-    name === OURS ? '-' : fixed(standing.timesOurs),
-    fixed(standing.peersPerAnnounce, 1),
-    fixed(standing.p99Ms, 2),
-    fixed(standing.insertUs, 2),
+    fixed(result.speedOfEcho),
+    name === SKEP ? '-' : fixed(result.cpuRelativeToSkep),
+    fixed(result.peersPerAnnounce, 1),
+    fixed(result.p99Ms, 2),
+    fixed(result.insertUs, 2),
   ]
 }
 
-function shapeTable(title: string, standings: readonly ServerResult[]): string {
-  const lines = [`\n${title}`, table(HEAD, standings.map(standingCells))]
-  for (const { name, failed, rounds, timesOurs, timesOursInterval } of standings)
-    if (failed === undefined && name.startsWith(`${OURS}-`)) {
-      const [low, high] = timesOursInterval.map((ratio) => fixed(ratio, 3))
+function shapeTable(title: string, results: readonly ServerResult[]): string {
+  const lines = [`\n${title}`, table(HEAD, results.map(resultCells))]
+  for (const { name, failed, rounds, cpuRelativeToSkep, cpuRelativeInterval } of results)
+    if (failed === undefined && name.startsWith(`${SKEP}-`)) {
+      const [low, high] = cpuRelativeInterval.map((ratio) => fixed(ratio, 3))
       const of = `${rounds.length} paired rounds, 95 % interval of the median ${low}..${high}`
-      lines.push(`  CPU of ${name} relative to Skep: ${fixed(timesOurs, 3)} (${of})`)
+      lines.push(`  CPU of ${name} relative to Skep: ${fixed(cpuRelativeToSkep, 3)} (${of})`)
     }
-  const energy = standings.flatMap(({ name, rounds }) => {
+  const energy = results.flatMap(({ name, rounds }) => {
     const joules = median(rounds.map(({ joulesPerMillion }) => joulesPerMillion).filter((j) => j > 0))
     return Number.isNaN(joules) ? [] : [`${name} ${fixed(joules, 1)}`]
   })
@@ -55,15 +55,15 @@ function shapeTable(title: string, standings: readonly ServerResult[]): string {
       ? `  joules of the whole machine per million responses: ${energy.join(', ')}`
       : '  energy: this machine has no readable energy counter',
   )
-  for (const { name, doubt } of standings)
-    if (doubt !== undefined) lines.push(`  warning for ${name}: ${doubt}`)
+  for (const { name, warning } of results)
+    if (warning !== undefined) lines.push(`  warning for ${name}: ${warning}`)
   return `${lines.join('\n')}\n`
 }
 
 export function printResults(results: Results): string {
   let text = ''
-  for (const row of Object.values(results.shapes) as ShapeRow[]) text += shapeTable(row.name, row.standings)
-  for (const row of results.rates) text += shapeTable(row.name, row.standings)
+  for (const row of Object.values(results.shapes) as ShapeRow[]) text += shapeTable(row.name, row.results)
+  for (const row of results.rates) text += shapeTable(row.name, row.results)
   if (results.latency.length > 0)
     text += `\nlatency at half of its own load, one request at a time\n${table(
       ['contender', 'requests/s', 'p50 ms', 'p99 ms', 'p99.9 ms', 'cores busy'],
@@ -88,9 +88,9 @@ export function printResults(results: Results): string {
       ['workers', 'responses/s', 'CPU us', 'times one worker'],
       results.scaling.map((row) => [
         String(row.workers),
-        short(row.answersPerSecond),
+        short(row.responsesPerSecond),
         fixed(row.cpuUs),
-        fixed(row.timesOne),
+        fixed(row.speedup),
       ]),
     )}\n`
   return text
@@ -101,7 +101,7 @@ function joinTable({ rows, beside, disk }: NonNullable<Results['joins']>): strin
     row.name,
     short(row.joinsPerSecond),
     fixed(row.cpuUs),
-    fixed(row.timesOurs),
+    fixed(row.cpuRelativeToSkep),
     fixed(row.p50Ms),
     fixed(row.p99Ms),
     fixed(row.p99Ms / disk.medianMs, 1),
@@ -131,7 +131,7 @@ export function printGoals(list: readonly Goal[]): string {
   const rows = list.map((goal) => [
     goal.what,
     `${fixed(goal.measured)} ${goal.unit}`,
-    goal.most === undefined ? `at least ${goal.least}` : `at most ${goal.most}`,
+    goal.max === undefined ? `at least ${goal.min}` : `at most ${goal.max}`,
     goal.met === undefined ? 'not measured' : goal.met ? 'reached' : 'NOT REACHED',
   ])
   return `\n${table(['goal', 'measured', 'wanted', ''], rows, ['left', 'right', 'left', 'left'])}\n`

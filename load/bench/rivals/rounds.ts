@@ -4,10 +4,10 @@
 
 import { type Measured, measure } from '../../generator/measure.ts'
 import { seeded } from '../../generator/random.ts'
-import type { Work } from '../../generator/sender.ts'
+import type { Workload } from '../../generator/sender.ts'
 import { median, medianInterval, quantile } from '../../stats/statistics.ts'
-import { ECHO, OURS } from './servers.ts'
-import { type Entrant, READY_MS, type ServerSet } from './setup.ts'
+import { ECHO, SKEP } from './servers.ts'
+import { type MeasuredServer, READY_MS, type ServerSet } from './setup.ts'
 
 /** A server that used less than this fraction of its core was not the bottleneck. */
 const SATURATED_CORES = 0.8
@@ -17,7 +17,7 @@ export type ServerResult = {
   readonly name: string
   readonly failed: string | undefined
   readonly rounds: Measured[]
-  readonly answersPerSecond: number
+  readonly responsesPerSecond: number
   readonly cpuUs: number
   /**
    * CPU microseconds per response above those of the echo server in the same round. `speedOfEcho` is the echo
@@ -27,25 +27,25 @@ export type ServerResult = {
   readonly overEchoQuartiles: readonly [number, number]
   readonly speedOfEcho: number
   /** This server's CPU time divided by Skep's, paired by round. Above 1, Skep is cheaper. */
-  readonly timesOurs: number
+  readonly cpuRelativeToSkep: number
   /** The 95 % confidence interval of that median. */
-  readonly timesOursInterval: readonly [number, number]
+  readonly cpuRelativeInterval: readonly [number, number]
   readonly peersPerAnnounce: number
   readonly bytesPerPeer: number
   readonly insertUs: number
   readonly p50Ms: number
   readonly p99Ms: number
   /** A warning about the validity of the measurement, if there is one. */
-  readonly doubt: string | undefined
+  readonly warning: string | undefined
 }
 
 /** Measures every server that passed verification, `rounds` times. */
 export async function runRounds(
   servers: ServerSet,
-  work: Work,
-  options: { rounds: number; warmMs: number; ms: number; seed: number; say: (line: string) => void },
+  work: Workload,
+  options: { rounds: number; warmMs: number; ms: number; seed: number; print: (line: string) => void },
 ): Promise<ServerResult[]> {
-  const verified = servers.entrants.filter((entrant) => entrant.failed === undefined)
+  const verified = servers.servers.filter((server) => server.failed === undefined)
   const results = new Map<string, Measured[]>(verified.map(({ running }) => [running.name, []]))
   const random = seeded(options.seed)
   for (let round = 0; round < options.rounds; round++) {
@@ -66,51 +66,52 @@ export async function runRounds(
       await generator.drain(serverWork, work.timeoutMs / 5)
       results.get(running.name)!.push(measured)
     }
-    options.say(`round ${round + 1} of ${options.rounds}`)
+    options.print(`round ${round + 1} of ${options.rounds}`)
   }
-  return servers.entrants.map((entrant) => summarize(entrant, results, options.rounds, work))
+  return servers.servers.map((server) => summarize(server, results, options.rounds, work))
 }
 
 function summarize(
-  entrant: Entrant,
+  server: MeasuredServer,
   results: ReadonlyMap<string, Measured[]>,
   wanted: number,
-  work: Work,
+  work: Workload,
 ): ServerResult {
-  const { name } = entrant.running
+  const { name } = server.running
   const rounds = results.get(name) ?? []
   const echo = results.get(ECHO) ?? []
-  const ours = results.get(OURS) ?? []
+  const ours = results.get(SKEP) ?? []
   const of = (pick: (measured: Measured) => number): number => median(rounds.map(pick))
   const paired = (other: readonly Measured[], ratio: (a: Measured, b: Measured) => number): number[] =>
     rounds.flatMap((measured, i) => (other[i] === undefined ? [] : [ratio(measured, other[i])]))
-  const ofOurs = paired(ours, (a, b) => a.cpuUs / b.cpuUs)
+  const relativeToSkep = paired(ours, (a, b) => a.cpuUs / b.cpuUs)
   const over = paired(echo, (a, b) => a.cpuUs - b.cpuUs)
   const faults = rounds.reduce((sum, measured) => sum + measured.faults, 0)
-  let failed = entrant.failed
+  let failed = server.failed
   if (failed === undefined && rounds.length < wanted) failed = 'the server exited during the measurement'
-  if (failed === undefined && faults > 0 && name !== ECHO) failed = `${faults} wrong responses during the measurement`
+  if (failed === undefined && faults > 0 && name !== ECHO)
+    failed = `${faults} wrong responses during the measurement`
   return {
     name,
     failed,
     rounds,
-    answersPerSecond: of((m) => m.answersPerSecond),
+    responsesPerSecond: of((m) => m.responsesPerSecond),
     cpuUs: of((m) => m.cpuUs),
     overEchoUs: median(over),
     overEchoQuartiles: [quantile(over, 0.25), quantile(over, 0.75)],
     speedOfEcho: median(paired(echo, (a, b) => b.cpuUs / a.cpuUs)),
-    timesOurs: median(ofOurs),
-    timesOursInterval: medianInterval(ofOurs),
+    cpuRelativeToSkep: median(relativeToSkep),
+    cpuRelativeInterval: medianInterval(relativeToSkep),
     peersPerAnnounce: of((m) => m.peersPerAnnounce),
-    bytesPerPeer: entrant.bytesPerPeer,
-    insertUs: entrant.insertUs,
+    bytesPerPeer: server.bytesPerPeer,
+    insertUs: server.insertUs,
     p50Ms: of((m) => m.p50Ms),
     p99Ms: of((m) => m.p99Ms),
-    doubt: validityWarning(rounds, work),
+    warning: validityWarning(rounds, work),
   }
 }
 
-function validityWarning(rounds: readonly Measured[], work: Work): string | undefined {
+function validityWarning(rounds: readonly Measured[], work: Workload): string | undefined {
   const inMostRounds = (test: (measured: Measured) => boolean): boolean =>
     rounds.filter(test).length > rounds.length / 2
   if (work.rate === 0 && inMostRounds((m) => m.serverCores < SATURATED_CORES))

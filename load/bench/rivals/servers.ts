@@ -15,7 +15,7 @@ import { readConfigurationReference } from '../common/checkout.ts'
 import { startServer } from '../common/pin.ts'
 
 export const ECHO = 'echo'
-export const OURS = 'skep'
+export const SKEP = 'skep'
 
 const AQUATIC_URING = 'aquatic-uring'
 const NPM_TRACKER = 'bittorrent-tracker'
@@ -43,10 +43,10 @@ export type StartOptions = {
    * True to keep Skep's flood protection on. It is off otherwise, because load from a few addresses looks
    * like a flood.
    */
-  readonly defended?: boolean
+  readonly floodProtection?: boolean
 }
 
-export type Contender = {
+export type BenchClient = {
   readonly name: string
   /** True if loading a million peers would take minutes. */
   readonly slow?: boolean
@@ -56,7 +56,7 @@ export type Contender = {
 /** Returns the directory for compiled programs, outside the repository. */
 const cacheFolder = (): string => join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-bench')
 
-const startContender = async (
+const startServerProcess = async (
   name: string,
   folder: string,
   options: StartOptions,
@@ -74,17 +74,17 @@ const startContender = async (
 }
 
 /** Returns the tracker of the Skep checkout at `root`, run with the given Node.js binary. */
-const skepOf = (name: string, root: string, node: string): Contender => ({
+const skepOf = (name: string, root: string, node: string): BenchClient => ({
   name,
   start: (folder, options) =>
-    startContender(name, folder, options, (port, httpPort, dataDir) => [
+    startServerProcess(name, folder, options, (port, httpPort, dataDir) => [
       node,
       ...[join(root, 'skep.ts'), 'tracker', '--host', '127.0.0.1', '--udp-port', String(port)],
       ...['--http-port', String(httpPort), '--control-port', '0', '--replica-port', '0'],
       ...['--data-dir', join(dataDir, 'data'), '--udp-workers', String(options.workers)],
       ...['--peer-details', options.peerDetails ? 'on' : 'off', '--memory', options.memory],
       ...['--log-level', 'warn', '--allow-private-ips', 'auto'],
-      ...(options.defended === true || !hasFloodProtection(root) ? [] : ['--flood-threshold', '0']),
+      ...(options.floodProtection === true || !hasFloodProtection(root) ? [] : ['--flood-threshold', '0']),
     ]),
 })
 
@@ -92,21 +92,20 @@ const skepOf = (name: string, root: string, node: string): Contender => ({
 const hasFloodProtection = (root: string): boolean =>
   readConfigurationReference(root).includes('flood-threshold')
 
-const ours = skepOf(OURS, fileURLToPath(new URL('../../..', import.meta.url)), process.execPath)
+const ours = skepOf(SKEP, fileURLToPath(new URL('../../..', import.meta.url)), process.execPath)
 
 /**
  * Returns another Skep checkout, or the reason why it is unusable. It is named after its folder, because
  * versions are not unique.
  */
-function findBeside(root: string): Contender | string {
+function findOtherCheckout(root: string): BenchClient | string {
   const node = join(root, 'node_modules/.bin/node')
   if (!existsSync(node)) return `${root} is not a Skep checkout with installed packages; run npm ci there`
-  return skepOf(`${OURS}-${basename(root).replace(`${OURS}-`, '')}`, root, node)
+  return skepOf(`${SKEP}-${basename(root).replace(`${SKEP}-`, '')}`, root, node)
 }
 
-function findEcho(): Contender | string {
-  if (!hasProgram('cc'))
-    return 'the echo server, which is the baseline, needs a C compiler (cc)'
+function findEcho(): BenchClient | string {
+  if (!hasProgram('cc')) return 'the echo server, which is the baseline, needs a C compiler (cc)'
   const source = fileURLToPath(new URL('./echo.c', import.meta.url))
   const program = join(cacheFolder(), 'echo')
   mkdirSync(cacheFolder(), { recursive: true })
@@ -117,16 +116,16 @@ function findEcho(): Contender | string {
   return {
     name: ECHO,
     start: (folder, options) =>
-      startContender(ECHO, folder, options, (port) => [program, String(port), String(options.echoPeers)]),
+      startServerProcess(ECHO, folder, options, (port) => [program, String(port), String(options.echoPeers)]),
   }
 }
 
-function findOpentracker(): Contender | string {
+function findOpentracker(): BenchClient | string {
   if (!hasProgram('opentracker')) return 'opentracker is not installed (Debian: apt-get install opentracker)'
   return {
     name: 'opentracker',
     start: (folder, options) =>
-      startContender('opentracker', folder, options, (port, _http, dataDir) => {
+      startServerProcess('opentracker', folder, options, (port, _http, dataDir) => {
         const hashes: string[] = []
         for (let at = 0; at < options.model.hashes.length; at += 20)
           hashes.push(Buffer.from(options.model.hashes.subarray(at, at + 20)).toString('hex'))
@@ -145,7 +144,7 @@ function findOpentracker(): Contender | string {
 }
 
 /** `uring` selects io_uring instead of one system call per datagram. One build supports both. */
-function findAquatic(mayBuild: boolean, uring = false): Contender | string {
+function findAquatic(mayBuild: boolean, uring = false): BenchClient | string {
   const name = uring ? AQUATIC_URING : 'aquatic'
   const root = join(cacheFolder(), AQUATIC_URING)
   const program = join(root, 'bin', 'aquatic_udp')
@@ -165,7 +164,7 @@ function findAquatic(mayBuild: boolean, uring = false): Contender | string {
   return {
     name,
     start: (folder, options) =>
-      startContender(name, folder, options, (port, _http, dataDir) => {
+      startServerProcess(name, folder, options, (port, _http, dataDir) => {
         const lines = [
           `socket_workers = ${options.workers}`,
           '[network]',
@@ -183,7 +182,7 @@ function findAquatic(mayBuild: boolean, uring = false): Contender | string {
   }
 }
 
-async function findBittorrentTracker(): Promise<Contender | string> {
+async function findBittorrentTracker(): Promise<BenchClient | string> {
   const folder = await webTorrentPackages().catch((error: Error) => error)
   if (folder instanceof Error) return `cannot install bittorrent-tracker from npm: ${folder.message}`
   const program = join(folder, 'node_modules/bittorrent-tracker/bin/cmd.js')
@@ -191,16 +190,16 @@ async function findBittorrentTracker(): Promise<Contender | string> {
     name: NPM_TRACKER,
     slow: true,
     start: (runDir, options) =>
-      startContender(NPM_TRACKER, runDir, options, (port) => [
+      startServerProcess(NPM_TRACKER, runDir, options, (port) => [
         ...[process.execPath, program, '--udp', '--http', '--port', String(port), '--silent'],
         ...['--udp-hostname', '127.0.0.1', '--http-hostname', '127.0.0.1'],
       ]),
   }
 }
 
-const FINDERS: [string, (build: boolean) => Contender | string | Promise<Contender | string>][] = [
+const FINDERS: [string, (build: boolean) => BenchClient | string | Promise<BenchClient | string>][] = [
   [ECHO, findEcho],
-  [OURS, () => ours],
+  [SKEP, () => ours],
   ['opentracker', findOpentracker],
   ['aquatic', (build) => findAquatic(build)],
   [AQUATIC_URING, (build) => findAquatic(build, true)],
@@ -213,21 +212,21 @@ export const SERVER_NAMES = FINDERS.map(([name]) => name)
  * Returns the available servers, and the reasons why the others are missing. `beside` lists other Skep
  * checkouts.
  */
-export async function findContenders(options: {
+export async function findClients(options: {
   build: boolean
   only?: readonly string[]
   beside?: readonly string[]
-}): Promise<{ contenders: Contender[]; missing: string[] }> {
-  const contenders: Contender[] = []
+}): Promise<{ clients: BenchClient[]; missing: string[] }> {
+  const clients: BenchClient[] = []
   const missing: string[] = []
   const selected = FINDERS.filter(([name]) => options.only?.includes(name) ?? true).map(([, find]) => find)
-  for (const tree of options.beside ?? []) selected.push(() => findBeside(resolve(tree)))
+  for (const tree of options.beside ?? []) selected.push(() => findOtherCheckout(resolve(tree)))
   for (const find of selected) {
     const found = await find(options.build)
     if (typeof found === 'string') missing.push(found)
-    else if (contenders.some(({ name }) => name === found.name))
+    else if (clients.some(({ name }) => name === found.name))
       missing.push(`two checkouts are named ${found.name}; give their folders different names`)
-    else contenders.push(found)
+    else clients.push(found)
   }
-  return { contenders, missing }
+  return { clients, missing }
 }

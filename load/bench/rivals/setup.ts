@@ -6,19 +6,19 @@ import { Generator } from '../../generator/generator.ts'
 import { type Measured, measure } from '../../generator/measure.ts'
 import {
   buildModel,
-  type Homes,
   type Model,
   peersBySocket,
   type Shape,
+  type SourceLayout,
   sizeOf,
   swarmLimit,
 } from '../../generator/model.ts'
-import type { Work } from '../../generator/sender.ts'
+import type { Workload } from '../../generator/sender.ts'
 import { defaultSources, openSources } from '../../generator/target.ts'
 import { faultsOf } from '../../generator/verify.ts'
 import { cpuMicroseconds, residentBytes } from '../../stats/process-cost.ts'
 import { short } from '../../stats/table.ts'
-import { type Contender, ECHO, OURS, type Running, type StartOptions } from './servers.ts'
+import { type BenchClient, ECHO, type Running, SKEP, type StartOptions } from './servers.ts'
 
 /**
  * Number of generator sockets. With more than `WINDOW` requests in flight on each, the small receive buffers
@@ -30,7 +30,7 @@ const PRELOAD_WINDOW = 32
 /**
  * Total preload window for Skep. Its joins wait for a disk write, and its receive buffer can hold this many.
  */
-const OUR_PRELOAD_WINDOW = 4096
+const SKEP_PRELOAD_WINDOW = 4096
 /** Slowest tolerated preload rate, in peers per millisecond. */
 const MIN_PRELOAD_PER_MS = 10
 const PROGRESS_MS = 20_000
@@ -59,7 +59,7 @@ const MIN_DIVERSITY = 0.9
 const DIVERSITY_SAMPLES = 400
 const MAX_LOSS = 0.01
 
-export type Entrant = {
+export type MeasuredServer = {
   readonly running: Running
   readonly generator: Generator
   readonly bytesPerPeer: number
@@ -72,11 +72,11 @@ export type Entrant = {
 /** A set of servers loaded with the same population. They keep running until `stop`. */
 export type ServerSet = {
   readonly model: Model
-  readonly entrants: Entrant[]
+  readonly servers: MeasuredServer[]
   stop(): Promise<void>
 }
 
-export const baseWork = (numwant: number): Work => ({
+export const baseWork = (numwant: number): Workload => ({
   mix: [1000, 10, 1],
   joinsPermille: 0,
   numwant,
@@ -99,17 +99,17 @@ function expectedPeers(model: Model, numwant: number): number {
 
 export type ServerSetOptions = Omit<StartOptions, 'model' | 'echoPeers'> & {
   readonly folder: string
-  readonly say: (line: string) => void
+  readonly print: (line: string) => void
   /**
    * True if memory use is being measured. It is then read only after freed memory has been returned to the
    * OS.
    */
-  readonly weighed?: boolean
+  readonly measuresMemory?: boolean
 }
 
 /** Starts, loads and verifies the servers one after another. */
 export async function openServerSet(
-  contenders: readonly Contender[],
+  clients: readonly BenchClient[],
   shape: Shape,
   numwant: number,
   options: ServerSetOptions,
@@ -118,39 +118,39 @@ export async function openServerSet(
   // Each peer of a swarm needs a distinct address and port.
   const needed = Math.ceil(sizeOf(model, model.largest) / swarmLimit({ addresses: 1, sockets: 1 }))
   const sources = Math.max(SOURCES, needed)
-  const homes: Homes = { addresses: sources, sockets: sources }
+  const homes: SourceLayout = { addresses: sources, sockets: sources }
   const lists = peersBySocket(model, homes)
-  const entrants: Entrant[] = []
+  const servers: MeasuredServer[] = []
   const expected = expectedPeers(model, numwant)
   const stop = async (): Promise<void> => {
-    for (const { generator, running } of entrants) {
+    for (const { generator, running } of servers) {
       generator.close()
       await running.server.stop()
     }
   }
-  for (const contender of contenders) {
-    const running = await contender.start(options.folder, {
+  for (const client of clients) {
+    const running = await client.start(options.folder, {
       ...options,
       model,
       echoPeers: Math.round(expected),
     })
     const generator = await openGenerator(running.port, model, lists)
-    const entrant = await loadAndVerify(running, generator, expected, numwant, options)
-    entrants.push(entrant)
-    if (entrant.failed !== undefined) await running.server.stop()
-    options.say(`${running.name}: ${entrant.failed ?? 'ready'}`)
+    const server = await loadAndVerify(running, generator, expected, numwant, options)
+    servers.push(server)
+    if (server.failed !== undefined) await running.server.stop()
+    options.print(`${running.name}: ${server.failed ?? 'ready'}`)
   }
-  return { model, entrants, stop }
+  return { model, servers, stop }
 }
 
 async function openGenerator(port: number, model: Model, lists: Uint32Array[]): Promise<Generator> {
   const target = { address: '127.0.0.1', port, family: 4 as const }
   const sources = await defaultSources(target, lists.length)
-  const { io, homes, raw } = await openSources(target, sources, {
+  const { io, sourceLayout, raw } = await openSources(target, sources, {
     engine: 'auto',
-    answerBytes: RESPONSE_BYTES,
+    maxResponseBytes: RESPONSE_BYTES,
   })
-  return new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: 1, lists })
+  return new Generator(io, model, { sourceLayout, family: 4, raw, loaded: false, seed: 1, lists })
 }
 
 async function loadAndVerify(
@@ -158,13 +158,13 @@ async function loadAndVerify(
   generator: Generator,
   expected: number,
   numwant: number,
-  { say, weighed }: ServerSetOptions,
-): Promise<Entrant> {
+  { print, measuresMemory }: ServerSetOptions,
+): Promise<MeasuredServer> {
   const { server, name } = running
   const none = { running, generator, bytesPerPeer: Number.NaN, insertUs: Number.NaN, peersPerAnnounce: 0 }
-  const gone = server.exited.then((why) => ({ why }))
+  const gone = server.exited.then((reason) => ({ reason }))
   const missing = await Promise.race([generator.connect(READY_MS), gone])
-  if (typeof missing === 'object') return { ...none, failed: missing.why }
+  if (typeof missing === 'object') return { ...none, failed: missing.reason }
   if (missing > 0) return { ...none, failed: 'the server did not respond to connect requests' }
   const work = { ...baseWork(numwant), verify: name !== ECHO }
   if (name === ECHO) {
@@ -173,16 +173,16 @@ async function loadAndVerify(
   }
   // Measure the baseline memory before the first peer.
   const peers = generator.model.shape.peers
-  const settleMs = weighed !== true ? 0 : peers > LONG_LOAD_PEERS ? HEAPS_SHRUNK_MS : MEMORY_RELEASE_MS
+  const settleMs = measuresMemory !== true ? 0 : peers > LONG_LOAD_PEERS ? HEAPS_SHRUNK_MS : MEMORY_RELEASE_MS
   await waitUntilIdle(server.pid, settleMs)
   // The connection IDs may have expired during the wait.
   await generator.connect(READY_MS)
   const before = residentBytes([server.pid])
-  const began = performance.now()
+  const startedAt = performance.now()
   const cpuBefore = cpuMicroseconds([server.pid])
-  const left = await preload(name, generator, work, say)
+  const left = await preload(name, generator, work, print)
   const cpu = cpuMicroseconds([server.pid]) - cpuBefore
-  say(`${name}: loaded ${peers} peers in ${((performance.now() - began) / 1000).toFixed(1)} s`)
+  print(`${name}: loaded ${peers} peers in ${((performance.now() - startedAt) / 1000).toFixed(1)} s`)
   await waitUntilIdle(server.pid, settleMs)
   const bytesPerPeer = (residentBytes([server.pid]) - before) / peers
   const loaded = { ...none, bytesPerPeer, insertUs: cpu / peers }
@@ -211,16 +211,16 @@ async function waitUntilIdle(pid: number, settleMs: number): Promise<void> {
 function preload(
   name: string,
   generator: Generator,
-  work: Work,
-  say: (line: string) => void,
+  work: Workload,
+  print: (line: string) => void,
 ): Promise<number> {
   const { peers } = generator.model.shape
-  const window = name.startsWith(OURS) ? Math.ceil(OUR_PRELOAD_WINDOW / generator.io.count) : PRELOAD_WINDOW
+  const window = name.startsWith(SKEP) ? Math.ceil(SKEP_PRELOAD_WINDOW / generator.io.count) : PRELOAD_WINDOW
   let lastProgressMs = performance.now()
   const progress = (done: number): void => {
     if (performance.now() < lastProgressMs + PROGRESS_MS) return
     lastProgressMs = performance.now()
-    say(`${name}: ${short(done)} of ${short(peers)} peers`)
+    print(`${name}: ${short(done)} of ${short(peers)} peers`)
   }
   const loading = { ...work, window, numwant: 0 }
   return generator.preload(loading, progress, Math.max(120_000, peers / MIN_PRELOAD_PER_MS))
@@ -234,7 +234,7 @@ function exclusionReason(checked: Measured, diversity: number, expected: number)
   const kinds = Object.entries(checked.tally).filter(([, count]) => count > 0)
   if (faultsOf(checked.tally) > 0)
     return `wrong responses: ${kinds.map(([kind, count]) => `${kind} ${count}`).join(', ')}`
-  if (checked.answers === 0) return 'the server did not respond'
+  if (checked.responses === 0) return 'the server did not respond'
   if (checked.loss > MAX_LOSS) return `${(checked.loss * 100).toFixed(2)} % of the responses were lost`
   if (expected > 0 && Math.abs(checked.peersPerAnnounce / expected - 1) > PEERS_TOLERANCE)
     return `${checked.peersPerAnnounce.toFixed(1)} peers per announce, expected ${expected.toFixed(1)}`

@@ -7,7 +7,7 @@ import { check } from 'k6'
 import execution from 'k6/execution'
 import { arrivals, rateOr, TARGET, thresholds } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
-import { converse } from '../websocket-client.ts'
+import { openWebSocketClient } from '../websocket-client.ts'
 
 const PEERS_PER_TORRENT = 20
 /**
@@ -33,7 +33,7 @@ export async function setup(): Promise<void> {
 }
 
 export const run = (): Promise<void> =>
-  converse(tracker, async (client) => {
+  openWebSocketClient(tracker, async (client) => {
     const session = execution.scenario.iterationInTest
     const torrent = FIRST_TORRENT + (session % TORRENTS)
     const peers = Array.from({ length: PEERS_PER_TORRENT }, (_, i) => ({
@@ -42,7 +42,7 @@ export const run = (): Promise<void> =>
     }))
     await Promise.all(peers.map((peer) => client.announce({ ...peer, event: 'started' })))
     for (let i = 0; i < REANNOUNCES; i++) {
-      await new Promise<void>((fulfil) => setTimeout(fulfil, PAUSE_MILLISECONDS))
+      await new Promise<void>((fulfill) => setTimeout(fulfill, PAUSE_MILLISECONDS))
       const responses = await Promise.all(peers.map((peer) => client.announce(peer)))
       check(responses, { 'each peer gets the others': (all) => all.every((response) => response.peers > 0) })
     }

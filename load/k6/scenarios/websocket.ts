@@ -29,11 +29,11 @@ export const options = {
 export async function run(): Promise<void> {
   const page = execution.scenario.iterationInTest
   const socket = new WebSocket(URL, null, { tags: { name: 'announce' } })
-  const good = await new Promise<boolean>((fulfil) => {
-    const timer = setTimeout(() => fulfil(false), TIMEOUT_MILLISECONDS)
+  const good = await new Promise<boolean>((fulfill) => {
+    const timer = setTimeout(() => fulfill(false), TIMEOUT_MILLISECONDS)
     const end = (ok: boolean): void => {
       clearTimeout(timer)
-      fulfil(ok)
+      fulfill(ok)
     }
     let sentAt = 0
     socket.onopen = () => {

@@ -34,15 +34,15 @@ export class Testbed {
   }
 
   /** Starts an agent without DHT and LSD, so that it knows only the peers that the test gives it. */
-  async agent(name = 'agent', more: readonly string[] = []): Promise<RestartableAgent> {
+  async agent(name = 'agent', extraFlags: readonly string[] = []): Promise<RestartableAgent> {
     const home = join(this.folder, name)
     const [controlPort, peerPort] = (await freePorts(2)) as [number, number]
     let program: Program | undefined
     const start = async (): Promise<void> => {
       const flags = { 'control-port': controlPort, 'listen-port': peerPort }
-      const running = await startAgent({ home, flags, more })
+      const running = await startAgent({ home, flags, extraFlags })
       program = running.program
-      running.remote.close()
+      running.client.close()
     }
     this.defer(() => program?.stop())
     await start()

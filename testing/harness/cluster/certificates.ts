@@ -14,7 +14,7 @@ export class ReplicaCertificates {
     this.folder = folder
     this.names = names
     this.issue(ca)
-    this.believe(ca)
+    this.trust(ca)
   }
 
   /** The flags that point a replica at these files. */
@@ -28,7 +28,7 @@ export class ReplicaCertificates {
     this.write('cert', cert)
   }
 
-  believe(...authorities: readonly CertificateAuthority[]): void {
+  trust(...authorities: readonly CertificateAuthority[]): void {
     this.write('ca', authorities.map(({ pair }) => pair.cert).join(''))
   }
 

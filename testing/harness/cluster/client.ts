@@ -40,16 +40,16 @@ export type ReplicaEndpoint = {
   /** HTTP announce port. If absent, the replica is contacted over UDP only. */
   readonly httpPort?: number
   /** True while a fault is injected into this replica, so missing responses are expected. */
-  readonly disturbed: boolean
+  readonly faultInjected: boolean
 }
 type PendingRequest = {
   source: string
-  ask: ClientRequest | undefined
+  request: ClientRequest | undefined
   place: ReplicaEndpoint
   sentMs: number
-  given: boolean
+  hasConnectionId: boolean
   /** Resolves to the response, or to undefined on timeout. Absent for connect requests. */
-  fate?: PromiseWithResolvers<ClientResponse | undefined>
+  result?: PromiseWithResolvers<ClientResponse | undefined>
 }
 type Source = {
   readonly address: string
@@ -57,13 +57,13 @@ type Source = {
   readonly agent: Agent
   id: bigint
   idAtMs: number
-  askedIdMs: number
+  idRequestedMs: number
 }
 
 /** Key in `heard` for the totals over all replicas. */
 export const ALL_REPLICAS = 'anybody'
 /** Response statistics of one replica, for the report. `longestMs` is the longest gap between responses. */
-export type ResponseStats = { lastMs: number; longestMs: number; answers: number; unanswered: number }
+export type ResponseStats = { lastMs: number; longestMs: number; responses: number; unanswered: number }
 
 export type Outcome = {
   /** Source address of the request. */
@@ -71,19 +71,19 @@ export type Outcome = {
   readonly replica: string
   readonly change: boolean
   readonly sentMs: number
-  readonly answeredMs: number | undefined
+  readonly respondedMs: number | undefined
 }
 
 export class ClusterClient {
   readonly history: History
   readonly infoHash: (torrent: number) => Uint8Array
-  readonly heard = new Map<string, ResponseStats>()
+  readonly responseStats = new Map<string, ResponseStats>()
   private readonly sources: Source[] = []
   private readonly inFlight = new Map<number, PendingRequest>()
   /** Arrival times of recent responses by transaction ID, for detecting duplicates. */
   private readonly answered = new Map<number, number>()
   private readonly log: object[] = []
-  private readonly answers = new EventEmitter()
+  private readonly responses = new EventEmitter()
   private transaction = 1
   private countedSinceMs = 0
   private sweeper: NodeJS.Timeout | undefined
@@ -94,14 +94,14 @@ export class ClusterClient {
    * a NodePort these are pod addresses: when a pod is terminating, the node can delete a request's conntrack
    * entry, and the response then arrives without address translation.
    */
-  private readonly stray: (address: string) => boolean
+  private readonly isIgnoredSource: (address: string) => boolean
   strays = 0
   /** Called once per request, on its response or on its timeout (`answeredMs` is then undefined). */
   outcome: (done: Outcome) => void = () => {}
 
   constructor(history: History, seed: number, stray: (address: string) => boolean = () => false) {
     this.history = history
-    this.stray = stray
+    this.isIgnoredSource = stray
     this.infoHash = (torrent) => {
       const bytes = Buffer.alloc(20, 0x5b)
       bytes.writeUInt32BE(seed >>> 0, 0)
@@ -118,7 +118,7 @@ export class ClusterClient {
       socket.setRecvBufferSize(BUFFER_BYTES)
       socket.on('error', () => {})
       const agent = agentFrom(address)
-      const source: Source = { address, socket, agent, id: 0n, idAtMs: -Infinity, askedIdMs: -Infinity }
+      const source: Source = { address, socket, agent, id: 0n, idAtMs: -Infinity, idRequestedMs: -Infinity }
       socket.on('message', (bytes, from) => this.onDatagram(source, bytes, from.address))
       this.sources.push(source)
     }
@@ -139,7 +139,8 @@ export class ClusterClient {
 
   outstanding(): number {
     let waiting = 0
-    for (const { given, ask } of this.inFlight.values()) if (!given && ask !== undefined) waiting++
+    for (const { hasConnectionId, request } of this.inFlight.values())
+      if (!hasConnectionId && request !== undefined) waiting++
     return waiting
   }
 
@@ -147,7 +148,7 @@ export class ClusterClient {
    * Sends a UDP request. Resolves to the response, or to undefined on timeout or if there is no valid
    * connection ID yet.
    */
-  ask(
+  request(
     make: (sentMs: number) => ClientRequest,
     place: ReplicaEndpoint,
     address: string,
@@ -158,20 +159,27 @@ export class ClusterClient {
       this.connect(source, place, now)
       if (now - source.idAtMs > ID_RENEW_MS * 1.3) return Promise.resolve(undefined)
     }
-    const ask = make(now)
-    this.history.asked(ask)
+    const request = make(now)
+    this.history.hasAnnounced(request)
     const number = this.nextTransactionId()
-    const fate = Promise.withResolvers<ClientResponse | undefined>()
-    this.inFlight.set(number, { source: address, ask, place, sentMs: now, given: false, fate })
-    source.socket.send(encodeRequest(this.requestOf(ask, source.id, number)), place.port, place.address)
-    return fate.promise
+    const result = Promise.withResolvers<ClientResponse | undefined>()
+    this.inFlight.set(number, {
+      source: address,
+      request,
+      place,
+      sentMs: now,
+      hasConnectionId: false,
+      result,
+    })
+    source.socket.send(encodeRequest(this.requestOf(request, source.id, number)), place.port, place.address)
+    return result.promise
   }
 
   /**
    * Sends an HTTP announce. Resolves to the response, or to undefined if the outcome is unknown (timeout,
    * reset or 503).
    */
-  askByHttp(
+  announceOverHttp(
     make: (sentMs: number) => ClientRequest,
     place: ReplicaEndpoint,
     address: string,
@@ -179,10 +187,17 @@ export class ClusterClient {
     const { agent } = this.sources.find((each) => each.address === address)!
     const now = performance.now()
     const ask = make(now)
-    this.history.asked(ask)
+    this.history.hasAnnounced(ask)
     const number = this.nextTransactionId()
-    const fate = Promise.withResolvers<ClientResponse | undefined>()
-    const pending: PendingRequest = { source: address, ask, place, sentMs: now, given: false, fate }
+    const deferred = Promise.withResolvers<ClientResponse | undefined>()
+    const pending: PendingRequest = {
+      source: address,
+      request: ask,
+      place,
+      sentMs: now,
+      hasConnectionId: false,
+      result: deferred,
+    }
     this.inFlight.set(number, pending)
     const { numWant, event, left, ...request } = this.requestOf(ask, 0n, number) as AnnounceRequest
     const query = { ...request, left, numwant: numWant, event: EVENTS[event]! }
@@ -190,23 +205,23 @@ export class ClusterClient {
     void announceByHttp(agent, to, query, 2 * RESPONSE_TIMEOUT_MS).then((result) => {
       if (!this.inFlight.delete(number)) return
       if (result !== undefined) return this.settle(pending, result, performance.now())
-      if (!pending.given) this.giveUp(pending, performance.now())
+      if (!pending.hasConnectionId) this.markTimedOut(pending, performance.now())
     })
-    return fate.promise
+    return deferred.promise
   }
 
   /** Resets the response statistics of all replicas. */
-  resetHeard(): void {
+  resetStats(): void {
     const now = performance.now()
     this.countedSinceMs = now
-    for (const one of this.heard.values())
-      Object.assign(one, { lastMs: now, longestMs: 0, answers: 0, unanswered: 0 })
+    for (const one of this.responseStats.values())
+      Object.assign(one, { lastMs: now, longestMs: 0, responses: 0, unanswered: 0 })
   }
 
   /** Waits until every request already sent to these replicas has a response or has timed out. */
   async settled(names: readonly string[]): Promise<void> {
     const asked = [...this.inFlight.values()].filter(({ place }) => names.includes(place.name))
-    await Promise.all(asked.map(({ fate }) => fate?.promise))
+    await Promise.all(asked.map(({ result }) => result?.promise))
   }
 
   /** Waits until any replicas have acknowledged `count` more announces. Rejects after `timeoutMs`. */
@@ -214,7 +229,7 @@ export class ClusterClient {
     const goal = this.history.acknowledged + count
     const signal = AbortSignal.timeout(timeoutMs)
     while (this.history.acknowledged < goal)
-      await once(this.answers, 'answer', { signal }).catch(() => {
+      await once(this.responses, 'answer', { signal }).catch(() => {
         throw new Error(
           `${goal - this.history.acknowledged} of ${count} announces were not acknowledged in ${timeoutMs / 1000} s`,
         )
@@ -222,8 +237,8 @@ export class ClusterClient {
   }
 
   /** Discards all connection IDs, so that each source has to connect again. */
-  forgetIds(): void {
-    for (const source of this.sources) source.idAtMs = source.askedIdMs = -Infinity
+  clearConnectionIds(): void {
+    for (const source of this.sources) source.idAtMs = source.idRequestedMs = -Infinity
   }
 
   /** Resets the measured event loop lag of this process. */
@@ -231,10 +246,13 @@ export class ClusterClient {
     this.history.lagMs = 0
   }
 
-  heardOf(name: string): ResponseStats {
-    let one = this.heard.get(name)
+  statsOf(name: string): ResponseStats {
+    let one = this.responseStats.get(name)
     if (one === undefined)
-      this.heard.set(name, (one = { lastMs: performance.now(), longestMs: 0, answers: 0, unanswered: 0 }))
+      this.responseStats.set(
+        name,
+        (one = { lastMs: performance.now(), longestMs: 0, responses: 0, unanswered: 0 }),
+      )
     return one
   }
 
@@ -256,10 +274,16 @@ export class ClusterClient {
 
   /** Requests a connection ID. An ID from any replica is valid at every replica. */
   private connect(source: Source, place: ReplicaEndpoint, now: number): void {
-    if (now - source.askedIdMs < CONNECT_RETRY_MS) return
-    source.askedIdMs = now
+    if (now - source.idRequestedMs < CONNECT_RETRY_MS) return
+    source.idRequestedMs = now
     const number = this.nextTransactionId()
-    this.inFlight.set(number, { source: source.address, ask: undefined, place, sentMs: now, given: false })
+    this.inFlight.set(number, {
+      source: source.address,
+      request: undefined,
+      place,
+      sentMs: now,
+      hasConnectionId: false,
+    })
     source.socket.send(encodeRequest({ kind: 'connect', transactionId: number }), place.port, place.address)
   }
 
@@ -289,14 +313,16 @@ export class ClusterClient {
   }
 
   private onDatagram(source: Source, bytes: Buffer, from: string): void {
-    if (this.stray(from)) {
+    if (this.isIgnoredSource(from)) {
       this.strays++
       return
     }
     const now = performance.now()
     const response = decodeUdpResponse(bytes, 4)
     if (response.kind === 'refused') {
-      this.history.fail(`${from} sent ${bytes.length} bytes that are not a valid response: ${response.reason}`)
+      this.history.fail(
+        `${from} sent ${bytes.length} bytes that are not a valid response: ${response.reason}`,
+      )
       return
     }
     const pending = this.inFlight.get(response.transactionId >>> 0)
@@ -310,10 +336,11 @@ export class ClusterClient {
     }
     this.answered.set(response.transactionId >>> 0, now)
     if (this.answered.size > MAX_ANSWERED_IDS) this.answered.delete(this.answered.keys().next().value!)
-    const { ask, place } = pending
+    const { request, place } = pending
     this.inFlight.delete(response.transactionId >>> 0)
-    if (from !== place.address) this.history.fail(`${from} responded to a request that was sent to ${place.name}`)
-    if (ask === undefined) {
+    if (from !== place.address)
+      this.history.fail(`${from} responded to a request that was sent to ${place.name}`)
+    if (request === undefined) {
       // A connect needs no lease, so a partitioned replica may respond. It does not count as a sign of
       // service.
       if (response.kind !== 'connect') return
@@ -321,9 +348,11 @@ export class ClusterClient {
       source.idAtMs = now
       return
     }
-    if (response.kind !== ask.kind && response.kind !== 'error') {
-      this.history.fail(`${place.name} sent a response of type ${response.kind} to a request of type ${ask.kind}`)
-      pending.fate?.resolve(undefined)
+    if (response.kind !== request.kind && response.kind !== 'error') {
+      this.history.fail(
+        `${place.name} sent a response of type ${response.kind} to a request of type ${request.kind}`,
+      )
+      pending.result?.resolve(undefined)
       return
     }
     const result: ClientResponse =
@@ -334,36 +363,36 @@ export class ClusterClient {
   }
 
   private settle(pending: PendingRequest, result: ClientResponse, now: number): void {
-    const { ask, place, given, fate } = pending
-    if (!given) this.reportOutcome(pending, now)
-    for (const one of [this.heardOf(place.name), this.heardOf(ALL_REPLICAS)]) {
+    const { request, place, hasConnectionId, result: deferred } = pending
+    if (!hasConnectionId) this.reportOutcome(pending, now)
+    for (const one of [this.statsOf(place.name), this.statsOf(ALL_REPLICAS)]) {
       one.longestMs = Math.max(one.longestMs, now - one.lastMs)
       one.lastMs = now
-      one.answers++
+      one.responses++
     }
-    this.record(ask!, result, now, given)
-    this.history.answered(ask!, result, now, given)
-    fate?.resolve(result)
-    this.answers.emit('answer')
+    this.record(request!, result, now, hasConnectionId)
+    this.history.answered(request!, result, now, hasConnectionId)
+    deferred?.resolve(result)
+    this.responses.emit('answer')
   }
 
   /** Records a request as unanswered. */
-  private giveUp(pending: PendingRequest, now: number): void {
-    pending.given = true
-    if (pending.ask !== undefined) {
+  private markTimedOut(pending: PendingRequest, now: number): void {
+    pending.hasConnectionId = true
+    if (pending.request !== undefined) {
       this.reportOutcome(pending, undefined)
-      this.record(pending.ask, undefined, now, false)
-      this.history.unanswered(pending.ask)
+      this.record(pending.request, undefined, now, false)
+      this.history.unanswered(pending.request)
     }
-    pending.fate?.resolve(undefined)
+    pending.result?.resolve(undefined)
   }
 
   private reportOutcome(
-    { source, place, ask, sentMs }: PendingRequest,
-    answeredMs: number | undefined,
+    { source, place, request, sentMs }: PendingRequest,
+    respondedMs: number | undefined,
   ): void {
-    const change = ask!.peer !== undefined && ask!.event !== 0
-    this.outcome({ source, replica: place.name, change, sentMs, answeredMs })
+    const change = request!.peer !== undefined && request!.event !== 0
+    this.outcome({ source, replica: place.name, change, sentMs, respondedMs })
   }
 
   private record(ask: ClientRequest, result: ClientResponse | undefined, now: number, late: boolean): void {
@@ -380,10 +409,14 @@ export class ClusterClient {
     this.sweptMs = now
     for (const [number, pending] of this.inFlight) {
       if (now - pending.sentMs < RESPONSE_TIMEOUT_MS) break
-      if (!pending.given) {
-        this.giveUp(pending, now)
-        if (pending.ask !== undefined && pending.sentMs > this.countedSinceMs && !pending.place.disturbed)
-          for (const name of [pending.place.name, ALL_REPLICAS]) this.heardOf(name).unanswered++
+      if (!pending.hasConnectionId) {
+        this.markTimedOut(pending, now)
+        if (
+          pending.request !== undefined &&
+          pending.sentMs > this.countedSinceMs &&
+          !pending.place.faultInjected
+        )
+          for (const name of [pending.place.name, ALL_REPLICAS]) this.statsOf(name).unanswered++
       }
       if (now - pending.sentMs > LATE_RESPONSE_MS) this.inFlight.delete(number)
     }

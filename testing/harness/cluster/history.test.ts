@@ -20,9 +20,9 @@ class HistoryBuilder {
     return peer
   }
 
-  say(peer: Peer, event: number, sentMs: number, replica = 'r0', numWant = 0): ClientRequest {
+  print(peer: Peer, event: number, sentMs: number, replica = 'r0', numWant = 0): ClientRequest {
     const ask = { kind: 'announce', replica, torrents: [0], peer, event, numWant, sentMs } as const
-    this.history.asked(ask)
+    this.history.hasAnnounced(ask)
     return ask
   }
 
@@ -34,10 +34,10 @@ class HistoryBuilder {
     replica = 'r0',
     counts = { seeders: 0, leechers: 0 },
   ): void {
-    this.answer(this.say(peer, event, sentMs, replica), counts, [], sentMs + 10)
+    this.response(this.print(peer, event, sentMs, replica), counts, [], sentMs + 10)
   }
 
-  answer(ask: ClientRequest, counts: Counts, shown: readonly Peer[], atMs: number, late = false): void {
+  response(ask: ClientRequest, counts: Counts, shown: readonly Peer[], atMs: number, late = false): void {
     this.history.answered(ask, { kind: 'announce', counts, peers: shown }, atMs, late)
   }
 
@@ -82,16 +82,16 @@ test('a full peer list must hold every other peer exactly once and no unknown pe
   builder.said(one, EVENT_STARTED, 0)
   builder.said(two, EVENT_STARTED, 0, 'r0', { seeders: 0, leechers: 1 })
   const counts = { seeders: 0, leechers: 3 }
-  const ask = (): ClientRequest => builder.say(requester, EVENT_STARTED, 2000, 'r1', NUM_WANT_ALL)
-  builder.answer(ask(), counts, [one, two], 2010)
+  const ask = (): ClientRequest => builder.print(requester, EVENT_STARTED, 2000, 'r1', NUM_WANT_ALL)
+  builder.response(ask(), counts, [one, two], 2010)
   builder.found()
-  builder.answer(ask(), counts, [one], 2010)
+  builder.response(ask(), counts, [one], 2010)
   builder.found(/r1 omitted the peer 10.0.0.9:2001 in swarm 0, which r0 acknowledged/)
-  builder.answer(ask(), counts, [one, two, two], 2010)
+  builder.response(ask(), counts, [one, two, two], 2010)
   builder.found(/twice/)
-  builder.answer(ask(), counts, [one, two, requester], 2010)
+  builder.response(ask(), counts, [one, two, requester], 2010)
   builder.found(/returned the requesting peer/)
-  builder.answer(ask(), counts, [one, two, { ...one, port: 9999 }], 2010)
+  builder.response(ask(), counts, [one, two, { ...one, port: 9999 }], 2010)
   builder.found(/which never announced/)
 })
 
@@ -104,12 +104,12 @@ test('a stopped peer must not reappear unless one of its earlier announces was u
   builder.found()
   builder.scraped(4000, 0, 1)
   builder.found(/at most 0 are possible/)
-  builder.answer(builder.say(requester, EVENT_STARTED, 4000), { seeders: 0, leechers: 1 }, [gone], 4010)
+  builder.response(builder.print(requester, EVENT_STARTED, 4000), { seeders: 0, leechers: 1 }, [gone], 4010)
   builder.found(/who left through r0/)
 
   const other = new HistoryBuilder()
   const peer = other.peer()
-  other.history.unanswered(other.say(peer, EVENT_STARTED, 0, 'r2'))
+  other.history.unanswered(other.print(peer, EVENT_STARTED, 0, 'r2'))
   other.said(peer, EVENT_STARTED, 7000, 'r0', { seeders: 0, leechers: 1 })
   other.said(peer, EVENT_STOPPED, 9000)
   other.scraped(20_000, 0, 1)
@@ -121,7 +121,7 @@ test('an unanswered stopped announce may or may not take effect', () => {
   const builder = new HistoryBuilder()
   const peer = builder.peer()
   builder.said(peer, EVENT_STARTED, 0)
-  builder.history.unanswered(builder.say(peer, EVENT_STOPPED, 2000))
+  builder.history.unanswered(builder.print(peer, EVENT_STOPPED, 2000))
   builder.scraped(9000, 0, 0)
   builder.scraped(9000, 0, 1)
   builder.found()
@@ -132,15 +132,15 @@ test('an unanswered stopped announce may or may not take effect', () => {
 test('a rejected join must not take effect', () => {
   const builder = new HistoryBuilder()
   const peer = builder.peer()
-  builder.refuse(builder.say(peer, EVENT_STARTED, 0))
+  builder.refuse(builder.print(peer, EVENT_STARTED, 0))
   builder.scraped(5000, 0, 0)
   builder.found()
   builder.scraped(5000, 0, 1)
   builder.found(/at most 0 are possible/)
-  const ask = builder.say(builder.peer(), EVENT_STARTED, 6000, 'r0', NUM_WANT_ALL)
-  builder.answer(ask, { seeders: 0, leechers: 1 }, [peer], 6010)
+  const ask = builder.print(builder.peer(), EVENT_STARTED, 6000, 'r0', NUM_WANT_ALL)
+  builder.response(ask, { seeders: 0, leechers: 1 }, [peer], 6010)
   builder.found(/was rejected/)
-  builder.refuse(builder.say(builder.peer(), EVENT_STARTED, 6000), 'connection ID is not valid')
+  builder.refuse(builder.print(builder.peer(), EVENT_STARTED, 6000), 'connection ID is not valid')
   builder.found(/a valid connection ID was rejected/)
 })
 
@@ -168,7 +168,7 @@ test('checks seeder, leecher and completion counts', () => {
 test('a partitioned replica must not respond after its lease has expired', () => {
   const builder = new HistoryBuilder()
   builder.said(builder.peer(), EVENT_STARTED, 0, 'r1')
-  builder.history.silence('r1', 3000, 100)
+  builder.history.requireNoResponses('r1', 3000, 100)
   builder.scraped(2990, 0, 1)
   builder.scraped(4000, 0, 1, 0, 'r0')
   builder.found()
@@ -182,7 +182,7 @@ test('a partitioned replica must not respond after its lease has expired', () =>
     true,
   )
   builder.found(/responded 200 ms after its lease had expired/)
-  builder.history.silence('r1', undefined)
+  builder.history.requireNoResponses('r1', undefined)
   builder.scraped(3300, 0, 1)
   builder.found()
 })
@@ -191,9 +191,9 @@ test('a late response is checked but does not count as an acknowledgement', () =
   const builder = new HistoryBuilder()
   const [peer, requester] = [builder.peer(), builder.peer()]
   builder.said(peer, EVENT_STARTED, 0)
-  const ask = builder.say(requester, EVENT_NONE, 2000, 'r1', NUM_WANT_ALL)
+  const ask = builder.print(requester, EVENT_NONE, 2000, 'r1', NUM_WANT_ALL)
   builder.history.unanswered(ask)
-  builder.answer(ask, { seeders: 0, leechers: 0 }, [], 30_000, true)
+  builder.response(ask, { seeders: 0, leechers: 0 }, [], 30_000, true)
   builder.found(/omitted the peer/)
   assert.equal(requester.sinceMs, Infinity)
 })

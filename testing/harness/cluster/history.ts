@@ -23,12 +23,12 @@ export type Peer = {
   sinceMs: number
   by: string
   /** Time at which replica `goneBy` acknowledged `stopped`, or Infinity if the peer has not left. */
-  goneMs: number
-  goneBy: string
+  leftMs: number
+  leftAckedBy: string
   /** True if the peer has sent an announce that was not rejected. */
-  asked: boolean
+  hasAnnounced: boolean
   /** True if the outcome of one of its requests is unknown. That request may still take effect later. */
-  doubt: boolean
+  outcomeUnknown: boolean
   /** True if the request with an unknown outcome was `stopped`, so the peer may disappear at any time. */
   mayLeave: boolean
   /** Number of requests in flight. */
@@ -57,9 +57,9 @@ export type ClientResponse =
   | { readonly kind: 'scrape'; readonly counts: readonly Counts[] }
   | { readonly kind: 'error'; readonly message: string }
 
-type Torrent = { readonly peers: Peer[]; readonly completed: number[]; completionsAsked: number }
+type Torrent = { readonly peers: Peer[]; readonly completed: number[]; completionsAnnounced: number }
 /** Minimum and maximum size of a swarm, and its minimum numbers of seeders and leechers. */
-type Bounds = { least: number; most: number; seeders: number; leechers: number }
+type Bounds = { min: number; max: number; seeders: number; leechers: number }
 
 export class History {
   readonly faults: string[] = []
@@ -82,7 +82,7 @@ export class History {
     this.torrents = Array.from({ length: torrents }, () => ({
       peers: [],
       completed: [],
-      completionsAsked: 0,
+      completionsAnnounced: 0,
     }))
   }
 
@@ -103,12 +103,12 @@ export class History {
       port: FIRST_PORT + peers.length,
       address,
       seeder,
-      asked: false,
-      doubt: false,
+      hasAnnounced: false,
+      outcomeUnknown: false,
       sinceMs: Infinity,
       by: '',
-      goneMs: Infinity,
-      goneBy: '',
+      leftMs: Infinity,
+      leftAckedBy: '',
       mayLeave: false,
       waiting: 0,
       ackMs: 0,
@@ -123,22 +123,22 @@ export class History {
   }
 
   isGone(peer: Peer, atMs: number): boolean {
-    return !peer.doubt && (!peer.asked || peer.goneMs <= atMs - this.boundMs)
+    return !peer.outcomeUnknown && (!peer.hasAnnounced || peer.leftMs <= atMs - this.boundMs)
   }
 
   /** Records a request. Call this before sending it. */
-  asked({ peer, event }: ClientRequest): void {
+  hasAnnounced({ peer, event }: ClientRequest): void {
     if (peer === undefined) return
     peer.waiting++
     if (event === EVENT_STOPPED) {
       peer.sinceMs = Infinity
       return
     }
-    peer.asked = true
-    peer.goneMs = Infinity
+    peer.hasAnnounced = true
+    peer.leftMs = Infinity
     if (event === EVENT_COMPLETED) {
       peer.seeder = true
-      this.torrents[peer.torrent]!.completionsAsked++
+      this.torrents[peer.torrent]!.completionsAnnounced++
     }
   }
 
@@ -146,14 +146,14 @@ export class History {
   unanswered({ peer, event }: ClientRequest): void {
     if (peer === undefined) return
     peer.waiting--
-    peer.doubt = true
+    peer.outcomeUnknown = true
     if (event === EVENT_STOPPED) peer.mayLeave = true
   }
 
   /**
    * Requires a partitioned replica not to respond from `fromMs` on. Passing undefined lifts the requirement.
    */
-  silence(replica: string, fromMs: number | undefined, graceMs = 0): void {
+  requireNoResponses(replica: string, fromMs: number | undefined, graceMs = 0): void {
     if (fromMs === undefined) this.silent.delete(replica)
     else this.silent.set(replica, { fromMs, graceMs })
   }
@@ -167,7 +167,7 @@ export class History {
     this.checkLease(request.replica, request.sentMs, atMs)
     const { peer } = request
     if (peer !== undefined && !late) peer.waiting--
-    if (response.kind === 'error') this.refused(request, response.message, late)
+    if (response.kind === 'error') this.recordRejection(request, response.message, late)
     else if (response.kind === 'scrape')
       for (const [i, torrent] of request.torrents.entries())
         this.checkCounts(request, torrent, response.counts[i])
@@ -200,13 +200,14 @@ export class History {
   /**
    * Records an error response. A rejected announce is never appended to the log, so a new peer stays absent.
    */
-  private refused({ peer, event }: ClientRequest, message: string, late: boolean): void {
+  private recordRejection({ peer, event }: ClientRequest, message: string, late: boolean): void {
     this.errors.set(message, (this.errors.get(message) ?? 0) + 1)
     if (/connection/i.test(message)) this.fail(`a valid connection ID was rejected: ${message}`)
     if (peer === undefined || late) return
     // The rejected request had no effect on an existing peer, but marking its state as unknown is safe.
-    if (event === EVENT_STOPPED || peer.sinceMs !== Infinity || peer.doubt) peer.doubt = true
-    else peer.asked = false
+    if (event === EVENT_STOPPED || peer.sinceMs !== Infinity || peer.outcomeUnknown)
+      peer.outcomeUnknown = true
+    else peer.hasAnnounced = false
     if (event === EVENT_STOPPED) peer.mayLeave = true
   }
 
@@ -215,11 +216,11 @@ export class History {
     this.acknowledged++
     peer.ackMs = atMs
     if (event === EVENT_STOPPED) {
-      peer.goneMs = atMs
-      peer.goneBy = replica
+      peer.leftMs = atMs
+      peer.leftAckedBy = replica
       return
     }
-    if (event === EVENT_COMPLETED && !peer.doubt) this.torrents[peer.torrent]!.completed.push(atMs)
+    if (event === EVENT_COMPLETED && !peer.outcomeUnknown) this.torrents[peer.torrent]!.completed.push(atMs)
     // A peer that is already present keeps its original join time.
     if (peer.sinceMs !== Infinity) return
     peer.sinceMs = atMs
@@ -239,18 +240,22 @@ export class History {
   }
 
   private mayInclude(request: ClientRequest, peer: Peer): boolean {
-    if (!peer.asked) return false
-    return peer.doubt || peer.goneMs === Infinity || !this.mustReflect(request, peer.goneMs, peer.goneBy)
+    if (!peer.hasAnnounced) return false
+    return (
+      peer.outcomeUnknown ||
+      peer.leftMs === Infinity ||
+      !this.mustReflect(request, peer.leftMs, peer.leftAckedBy)
+    )
   }
 
   private bounds(request: ClientRequest, torrent: number): Bounds {
-    const bounds: Bounds = { least: 0, most: 0, seeders: 0, leechers: 0 }
+    const bounds: Bounds = { min: 0, max: 0, seeders: 0, leechers: 0 }
     for (const peer of this.torrents[torrent]!.peers) {
-      if (this.mayInclude(request, peer)) bounds.most++
+      if (this.mayInclude(request, peer)) bounds.max++
       if (!this.mustInclude(request, peer)) continue
-      bounds.least++
+      bounds.min++
       // Skip peers whose seeder state may be changing.
-      if (peer.doubt || peer.waiting > 0 || !this.mustReflect(request, peer.ackMs, '')) continue
+      if (peer.outcomeUnknown || peer.waiting > 0 || !this.mustReflect(request, peer.ackMs, '')) continue
       if (peer.seeder) bounds.seeders++
       else bounds.leechers++
     }
@@ -263,19 +268,21 @@ export class History {
       this.fail(`${request.replica} left out the counts of swarm ${torrent}`)
       return
     }
-    const { least, most, seeders, leechers } = this.bounds(request, torrent)
+    const { min, max, seeders, leechers } = this.bounds(request, torrent)
     const total = counts.seeders + counts.leechers
-    if (total < least) this.fail(`${what} ${total} peers, but ${least} were acknowledged and have not left`)
-    if (total > most) this.fail(`${what} ${total} peers, but at most ${most} are possible`)
-    if (counts.seeders < seeders) this.fail(`${what} ${counts.seeders} seeders, but at least ${seeders} were acknowledged`)
-    if (counts.leechers < leechers) this.fail(`${what} ${counts.leechers} leechers, but at least ${leechers} were acknowledged`)
+    if (total < min) this.fail(`${what} ${total} peers, but ${min} were acknowledged and have not left`)
+    if (total > max) this.fail(`${what} ${total} peers, but at most ${max} are possible`)
+    if (counts.seeders < seeders)
+      this.fail(`${what} ${counts.seeders} seeders, but at least ${seeders} were acknowledged`)
+    if (counts.leechers < leechers)
+      this.fail(`${what} ${counts.leechers} leechers, but at least ${leechers} were acknowledged`)
     if (counts.completed === undefined) return
-    const { completed, completionsAsked } = this.torrents[torrent]!
+    const { completed, completionsAnnounced } = this.torrents[torrent]!
     const done = completed.filter((atMs) => this.mustReflect(request, atMs, '')).length
     if (counts.completed < done)
       this.fail(`${what} ${counts.completed} completions, but ${done} were acknowledged`)
-    if (counts.completed > completionsAsked)
-      this.fail(`${what} ${counts.completed} completions, but only ${completionsAsked} were announced`)
+    if (counts.completed > completionsAnnounced)
+      this.fail(`${what} ${counts.completed} completions, but only ${completionsAnnounced} were announced`)
   }
 
   private checkPeers(request: ClientRequest, shown: readonly { address: string; port: number }[]): void {
@@ -287,11 +294,12 @@ export class History {
       const label = `${address}:${port} in swarm ${torrent}`
       if (peer === undefined || peer.address !== address)
         this.fail(`${request.replica} returned the peer ${label}, which never announced`)
-      else if (peer === request.peer) this.fail(`${request.replica} returned the requesting peer itself, ${label}`)
+      else if (peer === request.peer)
+        this.fail(`${request.replica} returned the requesting peer itself, ${label}`)
       else if (named.has(peer)) this.fail(`${request.replica} returned the peer ${label} twice`)
       else if (!this.mayInclude(request, peer))
         this.fail(
-          `${request.replica} returned the peer ${label}, which ${peer.asked ? `left through ${peer.goneBy}` : 'was rejected'}`,
+          `${request.replica} returned the peer ${label}, which ${peer.hasAnnounced ? `left through ${peer.leftAckedBy}` : 'was rejected'}`,
         )
       if (peer !== undefined) named.add(peer)
     }

@@ -82,16 +82,16 @@ export class Load {
   private one(target: ReplicaEndpoint, now: number): void {
     const { random, client } = this
     const drawn = random.unit()
-    if (drawn < (target.disturbed ? 0.85 : 0.2)) {
+    if (drawn < (target.faultInjected ? 0.85 : 0.2)) {
       const torrents = Array.from({ length: SCRAPE_HASHES }, () => random.below(this.history.count))
-      void client.ask(
+      void client.request(
         (sentMs) => ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }),
         target,
         random.pick(client.addresses),
       )
       return
     }
-    const act = this.act(now)
+    const act = this.nextAction(now)
     if (act === undefined) return
     const { peer, event } = act
     // Most announces request a few peers, as clients do. The rest request all, so that the whole list can be
@@ -112,8 +112,8 @@ export class Load {
     const make = (sentMs: number): ClientRequest => announce(target.name, peer, event, numWant, sentMs)
     const pending =
       byHttp && target.httpPort !== undefined
-        ? client.askByHttp(make, target, peer.address)
-        : client.ask(make, target, peer.address)
+        ? client.announceOverHttp(make, target, peer.address)
+        : client.request(make, target, peer.address)
     void pending.then((response) => {
       if (response?.kind === 'announce' && event !== EVENT_NONE && hopsLeft > 0)
         this.hop(target, peer, hopsLeft - 1)
@@ -126,8 +126,9 @@ export class Load {
    */
   private hop(from: ReplicaEndpoint, peer: Peer, hopsLeft: number): void {
     const { hops } = this
-    if (this.timer === undefined || peer.waiting > 0 || peer.doubt || !hops.chance(HOP_PROBABILITY)) return
-    const others = this.targets().filter(({ name, disturbed }) => name !== from.name && !disturbed)
+    if (this.timer === undefined || peer.waiting > 0 || peer.outcomeUnknown || !hops.chance(HOP_PROBABILITY))
+      return
+    const others = this.targets().filter(({ name, faultInjected }) => name !== from.name && !faultInjected)
     if (others.length === 0) return
     const present = peer.sinceMs !== Infinity
     const leaves = present && (peer.seeder || hops.chance(0.5))
@@ -136,7 +137,7 @@ export class Load {
   }
 
   /** Picks a random peer and its next event. Returns undefined if that peer cannot announce now. */
-  private act(now: number): { peer: Peer; event: number } | undefined {
+  private nextAction(now: number): { peer: Peer; event: number } | undefined {
     const { random, history } = this
     const torrent = random.below(history.count)
     const peers = history.peersOf(torrent)

@@ -39,7 +39,7 @@ export class LocalCluster {
   static async start(
     folder: string,
     count: number,
-    options: Pick<TrackerOptions, 'more' | 'tree' | 'detached'> = {},
+    options: Pick<TrackerOptions, 'extraFlags' | 'tree' | 'detached'> = {},
   ): Promise<LocalCluster> {
     mkdirSync(folder, { recursive: true })
     const keyFile = join(folder, 'network.key')
@@ -63,8 +63,9 @@ export class LocalCluster {
         memory: '16MiB',
       })
       const [dataDir, log] = [join(folder, name), join(folder, `${name}.log`)]
-      const more = [...flags, ...(options.more ?? [])]
-      const start = () => startTracker({ ...options, dataDir, log, hosts: [HOST], udpPort, httpPort, more })
+      const extraFlags = [...flags, ...(options.extraFlags ?? [])]
+      const start = () =>
+        startTracker({ ...options, dataDir, log, hosts: [HOST], udpPort, httpPort, extraFlags })
       const replica: LocalReplica = {
         ...start(),
         name,

@@ -36,13 +36,13 @@ export type ReplicaSlot = {
 export type ReplicaCondition = 'killed' | 'starting' | 'paused' | 'cut' | 'full' | 'leaving'
 export type Replica = {
   readonly name: string
-  readonly seat: ReplicaSlot
+  readonly slot: ReplicaSlot
   readonly args: readonly string[]
   /** Source tree of the version that the replica runs. */
   tree: Tree
   program: Program
   /** The injected fault or transition that the replica is in, or undefined if it should be healthy. */
-  trouble: ReplicaCondition | undefined
+  fault: ReplicaCondition | undefined
 }
 
 export type Status = {
@@ -81,11 +81,11 @@ export class Replicas {
   readonly hosts: boolean
   readonly folder: string
   /** Number of replicas that joined after bootstrap. Used to name them. */
-  newcomers = 0
+  joinedCount = 0
   /** Source tree for replicas that are bootstrapped or joined from now on. */
   tree = THIS_TREE
   /** Extra flags for every replica that is started from now on. */
-  more: readonly string[]
+  extraFlags: readonly string[]
   /** Adapts the flags of a replica that is about to start on the version in `tree`. */
   flagsOf: (tree: Tree, flags: readonly string[]) => readonly string[] = (_, flags) => flags
   private readonly free: ReplicaSlot[]
@@ -95,55 +95,55 @@ export class Replicas {
   constructor(folder: string, hosts: readonly Host[], alone: boolean, more: readonly string[]) {
     this.folder = folder
     this.hosts = !alone
-    this.more = more
+    this.extraFlags = more
     this.keyFile = join(folder, 'network.key')
     this.token = writeNetworkKey(this.keyFile)
     this.free = hosts.map((host, i) => {
-      const seat = { host, address: host.address4, folder: join(folder, `disk-${i}`), small: false }
-      mkdirSync(seat.folder)
-      seat.small = !alone && mountTmpfs(seat.folder)
-      return seat
+      const slot = { host, address: host.address4, folder: join(folder, `disk-${i}`), small: false }
+      mkdirSync(slot.folder)
+      slot.small = !alone && mountTmpfs(slot.folder)
+      return slot
     })
   }
 
   /** Bootstraps a cluster of `count` replicas, named r0, r1 and so on. */
   begin(count: number): void {
-    const seats = this.free.splice(0, count)
-    const members = seats.map(({ address }, i) => `r${i}=${address}:${REPLICA_PORT}`).join(',')
-    for (const [i, seat] of seats.entries()) this.add(`r${i}`, seat, ['--initial-members', members])
+    const slots = this.free.splice(0, count)
+    const members = slots.map(({ address }, i) => `r${i}=${address}:${REPLICA_PORT}`).join(',')
+    for (const [i, slot] of slots.entries()) this.add(`r${i}`, slot, ['--initial-members', members])
   }
 
   /** Starts a replica that joins the cluster. Returns undefined if no slot is free. */
   join(name: string): Replica | undefined {
-    const seat = this.free.shift()
-    return seat && this.add(name, seat, this.joinArgs())
+    const slot = this.free.shift()
+    return slot && this.add(name, slot, this.joinArgs())
   }
 
   private joinArgs(): string[] {
     return [
       '--join',
       this.running()
-        .map(({ seat }) => `${seat.address}:${REPLICA_PORT}`)
+        .map(({ slot }) => `${slot.address}:${REPLICA_PORT}`)
         .join(','),
     ]
   }
 
-  private add(name: string, seat: ReplicaSlot, args: readonly string[]): Replica {
+  private add(name: string, slot: ReplicaSlot, args: readonly string[]): Replica {
     const { tree } = this
-    const program = this.start(name, seat, args, tree)
-    const replica: Replica = { name, seat, args, tree, program, trouble: undefined }
+    const program = this.start(name, slot, args, tree)
+    const replica: Replica = { name, slot, args, tree, program, fault: undefined }
     this.all.push(replica)
     return replica
   }
 
-  private start(name: string, seat: ReplicaSlot, args: readonly string[], tree: Tree): Program {
+  private start(name: string, slot: ReplicaSlot, args: readonly string[], tree: Tree): Program {
     const flags = toFlags({
       name,
       'network-key-file': this.keyFile,
-      'replica-host': seat.address,
+      'replica-host': slot.address,
       'replica-port': REPLICA_PORT,
-      'replica-address': `${seat.address}:${REPLICA_PORT}`,
-      'control-host': seat.address,
+      'replica-address': `${slot.address}:${REPLICA_PORT}`,
+      'control-host': slot.address,
       'control-port': CONTROL_PORT,
       'allow-private-ips': 'on',
       'allow-faults': 'on',
@@ -155,18 +155,18 @@ export class Replicas {
     })
     return startTracker({
       tree,
-      dataDir: join(seat.folder, name),
+      dataDir: join(slot.folder, name),
       log: join(this.folder, `${name}.log`),
       udpPort: UDP_PORT,
       httpPort: HTTP_PORT,
-      hosts: [seat.address],
-      before: seat.host.enter,
-      more: this.flagsOf(tree, [...flags, ...this.more, ...args]),
+      hosts: [slot.address],
+      commandPrefix: slot.host.enter,
+      extraFlags: this.flagsOf(tree, [...flags, ...this.extraFlags, ...args]),
     }).program
   }
 
   running(): Replica[] {
-    return this.all.filter(({ trouble }) => trouble === undefined || trouble === 'starting')
+    return this.all.filter(({ fault }) => fault === undefined || fault === 'starting')
   }
 
   named(name: string): Replica {
@@ -174,17 +174,17 @@ export class Replicas {
   }
 
   targets(): ReplicaEndpoint[] {
-    return this.all.map(({ name, seat, trouble }) => ({
+    return this.all.map(({ name, slot, fault }) => ({
       name,
-      address: seat.address,
+      address: slot.address,
       port: UDP_PORT,
       httpPort: HTTP_PORT,
-      disturbed: trouble !== undefined,
+      faultInjected: fault !== undefined,
     }))
   }
 
   async kill(replica: Replica): Promise<void> {
-    replica.trouble = 'killed'
+    replica.fault = 'killed'
     replica.program.kill('SIGCONT')
     replica.program.kill('SIGKILL')
     await replica.program.stop()
@@ -192,28 +192,28 @@ export class Replicas {
 
   /** Restarts a replica with its previous flags and data. */
   restart(replica: Replica): void {
-    replica.program = this.start(replica.name, replica.seat, replica.args, replica.tree)
-    replica.trouble = 'starting'
+    replica.program = this.start(replica.name, replica.slot, replica.args, replica.tree)
+    replica.fault = 'starting'
   }
 
   /** Deletes the replica's data and rejoins it under the same name. */
   restartEmpty(replica: Replica): void {
-    rmSync(join(replica.seat.folder, replica.name), { recursive: true, force: true })
+    rmSync(join(replica.slot.folder, replica.name), { recursive: true, force: true })
     Object.assign(replica, { args: this.joinArgs() })
     this.restart(replica)
   }
 
   async stopCleanly(replica: Replica): Promise<void> {
-    replica.trouble = 'killed'
+    replica.fault = 'killed'
     await replica.program.stop()
   }
 
   /** Kills a replica, deletes its data and frees its slot. */
-  async forget(replica: Replica): Promise<void> {
+  async destroy(replica: Replica): Promise<void> {
     await this.kill(replica)
     this.all.splice(this.all.indexOf(replica), 1)
-    rmSync(join(replica.seat.folder, replica.name), { recursive: true, force: true })
-    this.free.push(replica.seat)
+    rmSync(join(replica.slot.folder, replica.name), { recursive: true, force: true })
+    this.free.push(replica.slot)
   }
 
   /**
@@ -222,7 +222,7 @@ export class Replicas {
    */
   async cut(group: readonly Replica[], direction: 'out' | 'in' | 'both' | undefined): Promise<void> {
     const others = this.all.filter((replica) => !group.includes(replica))
-    const hostsOf = (list: readonly Replica[]): Host[] => list.map(({ seat }) => seat.host)
+    const hostsOf = (list: readonly Replica[]): Host[] => list.map(({ slot }) => slot.host)
     const [out, into] = [
       direction === 'out' || direction === 'both',
       direction === 'in' || direction === 'both',
@@ -230,9 +230,9 @@ export class Replicas {
     if (this.hosts) {
       const healing = direction === undefined
       const inner =
-        out || healing ? group.map(({ seat }) => dropTrafficTo(seat.host, hostsOf(others), !healing)) : []
+        out || healing ? group.map(({ slot }) => dropTrafficTo(slot.host, hostsOf(others), !healing)) : []
       const outer =
-        into || healing ? others.map(({ seat }) => dropTrafficTo(seat.host, hostsOf(group), !healing)) : []
+        into || healing ? others.map(({ slot }) => dropTrafficTo(slot.host, hostsOf(group), !healing)) : []
       await Promise.all([...inner, ...outer])
       return
     }
@@ -246,17 +246,17 @@ export class Replicas {
 
   /** Fills the replica's disk with a ballast file, or deletes that file if `full` is false. */
   fill(replica: Replica, full: boolean): void {
-    const ballast = join(replica.seat.folder, 'ballast')
+    const filler = join(replica.slot.folder, 'ballast')
     if (!full) {
-      rmSync(ballast, { force: true })
+      rmSync(filler, { force: true })
       return
     }
     for (let block = 1 << 20; block >= 4096; block >>= 1)
       for (;;) {
-        const { bavail, bsize } = statfsSync(replica.seat.folder)
+        const { bavail, bsize } = statfsSync(replica.slot.folder)
         if (bavail * bsize < block) break
         try {
-          writeFileSync(ballast, Buffer.alloc(block), { flag: 'a' })
+          writeFileSync(filler, Buffer.alloc(block), { flag: 'a' })
         } catch {
           break
         }
@@ -265,12 +265,12 @@ export class Replicas {
 
   /** Calls a control API method. Throws with the response body if the call fails. */
   control<T>(replica: Replica, call: string, request: object = {}): Promise<T> {
-    return callControl(`${replica.seat.address}:${CONTROL_PORT}`, this.token, call, request)
+    return callControl(`${replica.slot.address}:${CONTROL_PORT}`, this.token, call, request)
   }
 
   async status(replica: Replica): Promise<Status | undefined> {
     const status = await this.control<Status>(replica, 'Status').catch(() => undefined)
-    if (replica.trouble === 'starting' && status?.state === 'STATE_SERVING') replica.trouble = undefined
+    if (replica.fault === 'starting' && status?.state === 'STATE_SERVING') replica.fault = undefined
     return status
   }
 
@@ -307,12 +307,12 @@ export class Replicas {
 
   /** Returns the replicas that exited without being killed by the test. */
   lost(): Replica[] {
-    return this.all.filter(({ program, trouble }) => trouble !== 'killed' && program.ended() !== undefined)
+    return this.all.filter(({ program, fault }) => fault !== 'killed' && program.ended() !== undefined)
   }
 
   async end(): Promise<void> {
     await Promise.all(this.all.map((replica) => this.kill(replica)))
-    for (const { folder, small } of [...this.free, ...this.all.map(({ seat }) => seat)])
+    for (const { folder, small } of [...this.free, ...this.all.map(({ slot }) => slot)])
       if (small) spawnSync('umount', ['-l', folder])
   }
 }

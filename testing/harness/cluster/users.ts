@@ -11,10 +11,10 @@ import { announce } from './load.ts'
 
 export type UsersReport = {
   /** Longest period without any response since the last `mark`. */
-  silenceMs: number
+  longestGapMs: number
   /** Highest latency of a request that got a response, including retries. */
-  worstMs: number
-  answers: number
+  maxLatencyMs: number
+  responses: number
   /** Number of requests that got no response to any attempt. */
   unanswered: number
   acknowledged: number
@@ -44,7 +44,7 @@ const CHECK_TRIES = 12
 export const BOUND_MS = 2500
 const SEEDERS = 0.3
 
-type Act = { readonly peer: Peer; readonly event: number }
+type PeerAction = { readonly peer: Peer; readonly event: number }
 
 export class Users {
   private readonly client: ClusterClient
@@ -57,9 +57,9 @@ export class Users {
   private dueMs = 0
   private targetIndex = 0
   private lastMs = 0
-  private silenceMs = 0
-  private worstMs = 0
-  private answers = 0
+  private longestGapMs = 0
+  private maxLatencyMs = 0
+  private responses = 0
   private unanswered = 0
   private markedMs = 0
   /**
@@ -88,15 +88,15 @@ export class Users {
 
   mark(): void {
     this.markedMs = this.lastMs = performance.now()
-    this.silenceMs = this.worstMs = this.answers = this.unanswered = 0
+    this.longestGapMs = this.maxLatencyMs = this.responses = this.unanswered = 0
   }
 
   report(): UsersReport {
     const running = this.timer === undefined ? 0 : performance.now() - this.lastMs
     return {
-      silenceMs: Math.max(this.silenceMs, running),
-      worstMs: this.worstMs,
-      answers: this.answers,
+      longestGapMs: Math.max(this.longestGapMs, running),
+      maxLatencyMs: this.maxLatencyMs,
+      responses: this.responses,
       unanswered: this.unanswered,
       acknowledged: this.history.acknowledged,
       checked: this.history.checked,
@@ -110,8 +110,8 @@ export class Users {
    * Pauses the load, waits for the staleness bound and runs `act`. The pause does not count as a gap in
    * service.
    */
-  async quietly<T>(act: () => Promise<T>): Promise<T> {
-    const { silenceMs, worstMs, unanswered } = this.report()
+  async withLoadPaused<T>(act: () => Promise<T>): Promise<T> {
+    const { longestGapMs, maxLatencyMs, unanswered } = this.report()
     clearInterval(this.timer)
     this.timer = undefined
     await sleep(BOUND_MS)
@@ -119,13 +119,13 @@ export class Users {
       return await act()
     } finally {
       this.start()
-      Object.assign(this, { silenceMs, worstMs, unanswered })
+      Object.assign(this, { longestGapMs, maxLatencyMs, unanswered })
     }
   }
 
   /** Queries every swarm at every ready replica. The history checks the responses. */
   check(): Promise<void> {
-    return this.quietly(() => this.queryAll())
+    return this.withLoadPaused(() => this.queryAll())
   }
 
   private async queryAll(): Promise<void> {
@@ -136,7 +136,7 @@ export class Users {
     for (let i = 0; i < torrents.length; i += CHECK_HASHES) groups.push(torrents.slice(i, i + CHECK_HASHES))
     for (const endpoint of this.ready()) {
       await this.requestEach(groups, endpoint, (group, at) =>
-        this.client.ask(
+        this.client.request(
           (sentMs) => ({ kind: 'scrape', replica: at.name, torrents: group, event: 0, numWant: 0, sentMs }),
           at,
           this.random.pick(this.client.addresses),
@@ -147,7 +147,7 @@ export class Users {
           .peersOf(torrent)
           .find((sendOne) => this.history.isPresent(sendOne, performance.now()))
         if (peer === undefined) return undefined
-        return this.client.ask(
+        return this.client.request(
           (sentMs) => announce(at.name, peer, EVENT_NONE, NUM_WANT_ALL, sentMs),
           at,
           peer.address,
@@ -203,7 +203,7 @@ export class Users {
    * safe to repeat.
    */
   private async sendOne(now: number): Promise<void> {
-    const act = this.random.unit() < 0.15 ? undefined : this.act(now)
+    const act = this.random.unit() < 0.15 ? undefined : this.nextAction(now)
     const torrents = Array.from({ length: SCRAPE_HASHES }, () => this.random.below(this.history.count))
     const numWant = this.random.chance(0.15) ? NUM_WANT_ALL : this.random.pick([0, 30, 50])
     const once = act !== undefined && (act.event === EVENT_STOPPED || act.event === EVENT_COMPLETED)
@@ -213,7 +213,7 @@ export class Users {
   }
 
   private async sendWithRetries(
-    act: Act | undefined,
+    act: PeerAction | undefined,
     torrents: readonly number[],
     numWant: number,
     once: boolean,
@@ -225,7 +225,7 @@ export class Users {
       if (endpoint !== undefined) {
         const ask =
           act === undefined
-            ? this.client.ask(
+            ? this.client.request(
                 (sentMs) => ({
                   kind: 'scrape',
                   replica: endpoint.name,
@@ -237,7 +237,7 @@ export class Users {
                 endpoint,
                 this.random.pick(this.client.addresses),
               )
-            : this.client.ask(
+            : this.client.request(
                 (sentMs) => announce(endpoint.name, act.peer, act.event, numWant, sentMs),
                 endpoint,
                 act.peer.address,
@@ -247,7 +247,7 @@ export class Users {
       }
       const response = await Promise.race([firstResponse(attempts), sleep(once ? 6500 : RETRY_MS * 2 ** i)])
       if (response !== undefined) {
-        if (now >= this.markedMs) this.worstMs = Math.max(this.worstMs, performance.now() - now)
+        if (now >= this.markedMs) this.maxLatencyMs = Math.max(this.maxLatencyMs, performance.now() - now)
         return
       }
     }
@@ -257,13 +257,13 @@ export class Users {
   private onResponse(response: ClientResponse | undefined): void {
     if (response === undefined || this.timer === undefined) return
     const now = performance.now()
-    this.silenceMs = Math.max(this.silenceMs, now - this.lastMs)
+    this.longestGapMs = Math.max(this.longestGapMs, now - this.lastMs)
     this.lastMs = now
-    this.answers++
+    this.responses++
   }
 
   /** Picks a random peer and its next event. Returns undefined if that peer cannot announce now. */
-  private act(now: number): Act | undefined {
+  private nextAction(now: number): PeerAction | undefined {
     const { random, history } = this
     const torrent = random.below(history.count)
     const peers = history.peersOf(torrent)

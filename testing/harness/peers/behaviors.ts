@@ -22,11 +22,11 @@ import { BlockServer } from './seeder.ts'
 
 export type PeerBehavior = {
   /** A description for the report. */
-  readonly does: string
+  readonly description: string
   /** True if the behavior violates the protocol, so the agent must have disconnected the peer by the end. */
-  readonly gone?: true
+  readonly mustDisconnect?: true
   /** True if the agent must also ban the peer's address. */
-  readonly banned?: true
+  readonly mustBan?: true
   readonly fast?: true
   /** True if the behavior targets a client that has only a magnet link. */
   readonly magnet?: true
@@ -35,10 +35,10 @@ export type PeerBehavior = {
   /** Number of connections to keep open to the victim. */
   readonly dials?: number
   /** True to reply with the remote peer's own peer ID. */
-  readonly mirrors?: boolean
+  readonly mirrorsPeerId?: boolean
   /** True to use one peer ID for all connections. */
   readonly sameId?: boolean
-  greeted(connection: PeerConnection): void
+  onHandshake(connection: PeerConnection): void
   message?(connection: PeerConnection, id: number, body: Buffer): void
 }
 
@@ -64,16 +64,16 @@ const repeat = (connection: PeerConnection, everyMs: number, send: () => void): 
   connection.socket.on('close', () => clearInterval(timer))
 }
 /** Returns a seeder that sends garbage for the blocks selected by `wrong`. */
-const corruptingSeeder = (does: string, wrong: (number: number) => boolean): PeerBehavior => {
+const corruptingSeeder = (description: string, wrong: (number: number) => boolean): PeerBehavior => {
   const garbage = randomBytes(BLOCK_BYTES)
   const serving = new BlockServer(Number.POSITIVE_INFINITY, (block, number) =>
     wrong(number) ? garbage.subarray(0, block.length) : block,
   )
   return {
-    does,
-    gone: true,
-    banned: true,
-    greeted: actAsSeeder,
+    description,
+    mustDisconnect: true,
+    mustBan: true,
+    onHandshake: actAsSeeder,
     message: (connection, id, body) => void (id === REQUEST && serving.request(connection, body)),
   }
 }
@@ -84,7 +84,7 @@ const IDS = { ut_metadata: 1, ut_pex: 2 }
 const extended = (connection: PeerConnection, name: keyof typeof IDS | number, payload: Uint8Array): void =>
   connection.send(
     EXTENDED,
-    Buffer.from([typeof name === 'number' ? name : (connection.notes.get(name) ?? 1)]),
+    Buffer.from([typeof name === 'number' ? name : (connection.state.get(name) ?? 1)]),
     payload,
   )
 
@@ -110,8 +110,8 @@ export const BEHAVIORS: BehaviorFactories = {
   honest: (bytesPerSecond) => {
     const serving = new BlockServer(bytesPerSecond)
     return {
-      does: 'seeds honestly at the configured rate',
-      greeted: (connection) => {
+      description: 'seeds honestly at the configured rate',
+      onHandshake: (connection) => {
         extended(connection, 0, encode({ m: IDS, metadata_size: connection.target.info.length }))
         actAsSeeder(connection)
       },
@@ -125,10 +125,10 @@ export const BEHAVIORS: BehaviorFactories = {
   'garbage-64': () =>
     corruptingSeeder('responds to one request in 64 with corrupt data', (number) => number % 64 === 63),
   unasked: () => ({
-    does: 'sends unrequested blocks continuously',
-    gone: true,
-    banned: true,
-    greeted: (connection) => {
+    description: 'sends unrequested blocks continuously',
+    mustDisconnect: true,
+    mustBan: true,
+    onHandshake: (connection) => {
       actAsSeeder(connection)
       const block = randomBytes(BLOCK_BYTES)
       repeat(connection, 5, () => {
@@ -138,9 +138,9 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   'huge-message': () => ({
-    does: 'sends a message of 2 GB',
-    gone: true,
-    greeted: (connection) => {
+    description: 'sends a message of 2 GB',
+    mustDisconnect: true,
+    onHandshake: (connection) => {
       actAsSeeder(connection)
       connection.raw(Buffer.concat([words(TWO_GIGABYTES), Buffer.from([PIECE])]))
       const some = Buffer.alloc(64 * 1024)
@@ -148,33 +148,36 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   loris: () => ({
-    does: 'responds to a request at one byte per second',
-    greeted: actAsSeeder,
+    description: 'responds to a request at one byte per second',
+    onHandshake: actAsSeeder,
     message: (connection, id, body) => {
-      if (id !== REQUEST || connection.notes.has('asked')) return
-      connection.notes.set('asked', 1)
+      if (id !== REQUEST || connection.state.has('asked')) return
+      connection.state.set('asked', 1)
       connection.raw(Buffer.concat([words(9 + BLOCK_BYTES), Buffer.from([PIECE]), body.subarray(0, 8)]))
       repeat(connection, 1000, () => connection.raw(Buffer.alloc(1)))
     },
   }),
   choke: () => ({
-    does: 'has all pieces but never unchokes',
-    greeted: (connection) => {
+    description: 'has all pieces but never unchokes',
+    onHandshake: (connection) => {
       connection.send(BITFIELD, fullBitfield(connection))
       connection.send(CHOKE)
     },
   }),
-  silent: () => ({ does: 'has all pieces and unchokes, but never responds to a request', greeted: actAsSeeder }),
+  silent: () => ({
+    description: 'has all pieces and unchokes, but never responds to a request',
+    onHandshake: actAsSeeder,
+  }),
   refuse: () => ({
-    does: 'has all pieces and unchokes, but rejects every request',
+    description: 'has all pieces and unchokes, but rejects every request',
     fast: true,
-    greeted: actAsSeeder,
+    onHandshake: actAsSeeder,
     message: (connection, id, body) => void (id === REQUEST && connection.send(REJECT, body)),
   }),
   flood: () => ({
-    does: `requests ${FLOOD} blocks every 5 ms and reads none`,
+    description: `requests ${FLOOD} blocks every 5 ms and reads none`,
     dials: 4,
-    greeted: (connection) => {
+    onHandshake: (connection) => {
       connection.send(INTERESTED)
       connection.socket.pause()
       const one = Buffer.concat([words(13), Buffer.from([REQUEST]), words(0, 0, BLOCK_BYTES)])
@@ -183,18 +186,18 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   bitfield: () => ({
-    does: 'sends a bitfield that is too long, all bits set',
-    gone: true,
-    greeted: (connection) => {
+    description: 'sends a bitfield that is too long, all bits set',
+    mustDisconnect: true,
+    onHandshake: (connection) => {
       connection.send(BITFIELD, fullBitfield(connection, 4096))
       connection.send(UNCHOKE)
     },
   }),
   'out-of-range': () => ({
-    does: 'announces, requests and sends pieces that do not exist',
-    gone: true,
-    banned: true,
-    greeted: (connection) => {
+    description: 'announces, requests and sends pieces that do not exist',
+    mustDisconnect: true,
+    mustBan: true,
+    onHandshake: (connection) => {
       actAsSeeder(connection)
       const beyond = connection.target.piecesCount
       repeat(connection, 20, () => {
@@ -208,25 +211,29 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   duplicates: () => ({
-    does: 'connects 100 times with one peer ID, and sends a second handshake',
+    description: 'connects 100 times with one peer ID, and sends a second handshake',
     dials: 100,
     sameId: true,
-    greeted: (connection) => {
+    onHandshake: (connection) => {
       actAsSeeder(connection)
       connection.raw(Buffer.concat([Buffer.from('\x13BitTorrent protocol'), Buffer.alloc(48, 7)]))
     },
   }),
   mirror: () => ({
-    does: "uses the agent's own peer ID",
-    gone: true,
-    mirrors: true,
-    greeted: actAsSeeder,
+    description: "uses the agent's own peer ID",
+    mustDisconnect: true,
+    mirrorsPeerId: true,
+    onHandshake: actAsSeeder,
   }),
-  crowd: () => ({ does: 'connects 10,000 times and sends only a handshake', dials: 10_000, greeted: () => {} }),
+  crowd: () => ({
+    description: 'connects 10,000 times and sends only a handshake',
+    dials: 10_000,
+    onHandshake: () => {},
+  }),
   extensions: () => ({
-    does: 'sends extension messages that are oversized, deeply nested or of an unknown type',
-    gone: true,
-    greeted: (connection) => {
+    description: 'sends extension messages that are oversized, deeply nested or of an unknown type',
+    mustDisconnect: true,
+    onHandshake: (connection) => {
       actAsSeeder(connection)
       extended(connection, 0, Buffer.concat([Buffer.alloc(500_000, 'l'), Buffer.alloc(500_000, 'e')]))
       repeat(connection, 50, () => {
@@ -236,8 +243,8 @@ export const BEHAVIORS: BehaviorFactories = {
     },
   }),
   pex: () => ({
-    does: 'advertises thousands of nonexistent peers by PEX',
-    greeted: (connection) => {
+    description: 'advertises thousands of nonexistent peers by PEX',
+    onHandshake: (connection) => {
       actAsSeeder(connection)
       extended(connection, 0, encode({ m: IDS }))
       repeat(connection, 100, () => {
@@ -251,9 +258,9 @@ export const BEHAVIORS: BehaviorFactories = {
   dht: () => {
     const nodes = new Set<string>()
     return {
-      does: 'runs a DHT node that returns nonexistent nodes and peers, and announces at random',
+      description: 'runs a DHT node that returns nonexistent nodes and peers, and announces at random',
       dht: true,
-      greeted: (connection) => {
+      onHandshake: (connection) => {
         const { localAddress = '', localPort = 0 } = connection.socket
         if (!nodes.has(localAddress)) startLyingNode(localAddress, localPort)
         nodes.add(localAddress)
@@ -263,9 +270,9 @@ export const BEHAVIORS: BehaviorFactories = {
     }
   },
   metadata: () => ({
-    does: 'serves a wrong info dictionary to clients that have only a magnet link',
+    description: 'serves a wrong info dictionary to clients that have only a magnet link',
     magnet: true,
-    greeted: (connection) => {
+    onHandshake: (connection) => {
       actAsSeeder(connection)
       extended(connection, 0, encode({ m: IDS, metadata_size: connection.target.info.length }))
     },
@@ -273,9 +280,9 @@ export const BEHAVIORS: BehaviorFactories = {
       serveMetadata(connection, id, body, (from, to) => Buffer.alloc(to - from, 'd')),
   }),
   'metadata-bomb': () => ({
-    does: 'claims that the info dictionary has 2 GB',
+    description: 'claims that the info dictionary has 2 GB',
     magnet: true,
-    greeted: (connection) => {
+    onHandshake: (connection) => {
       actAsSeeder(connection)
       extended(connection, 0, encode({ m: IDS, metadata_size: TWO_GIGABYTES }))
     },

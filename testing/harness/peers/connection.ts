@@ -25,7 +25,7 @@ export type PeerHandlers = {
   /** True to advertise the Fast Extension (BEP 6). */
   readonly fast?: true
   /** Called once both handshakes have been exchanged. */
-  greeted(line: PeerConnection): void
+  onHandshake(line: PeerConnection): void
   /** Called for each message. `body` excludes the length and ID, and is valid only during the call. */
   message(line: PeerConnection, id: number, body: Buffer): void
 }
@@ -34,21 +34,21 @@ export class PeerConnection {
   readonly socket: Socket
   readonly target: Target
   /** Per-connection state for a behavior, including the remote peer's extension IDs. */
-  readonly notes = new Map<string, number>()
+  readonly state = new Map<string, number>()
   /** The remote peer's 20-byte ID. Empty until its handshake arrives. */
-  theirId: Buffer = Buffer.alloc(0)
-  readonly #hear: PeerHandlers
-  #rest: Buffer = Buffer.alloc(0)
+  remotePeerId: Buffer = Buffer.alloc(0)
+  readonly #handlers: PeerHandlers
+  #buffered: Buffer = Buffer.alloc(0)
 
   /** If `peerId` is null, waits for the remote handshake and replies with the same peer ID. */
   constructor(socket: Socket, target: Target, peerId: Buffer | null, handlers: PeerHandlers) {
     this.socket = socket
     this.target = target
-    this.#hear = handlers
+    this.#handlers = handlers
     socket.setNoDelay(true)
     socket.on('error', () => {})
-    socket.on('data', (bytes: Buffer) => this.#take(bytes))
-    if (peerId !== null) this.#greet(peerId)
+    socket.on('data', (bytes: Buffer) => this.#onData(bytes))
+    if (peerId !== null) this.#sendHandshake(peerId)
   }
 
   get alive(): boolean {
@@ -80,40 +80,40 @@ export class PeerConnection {
     if (this.alive) this.socket.write(bytes)
   }
 
-  #greet(peerId: Buffer): void {
+  #sendHandshake(peerId: Buffer): void {
     // Always advertise the extension protocol (BEP 10), and the Fast Extension only on request.
-    const reserved = Buffer.from([0, 0, 0, 0, 0, 0x10, 0, this.#hear.fast ? 4 : 0])
+    const reserved = Buffer.from([0, 0, 0, 0, 0, 0x10, 0, this.#handlers.fast ? 4 : 0])
     this.raw(Buffer.concat([Buffer.from('\x13BitTorrent protocol'), reserved, this.target.infoHash, peerId]))
   }
 
-  #take(bytes: Buffer): void {
-    let rest = this.#rest.length > 0 ? Buffer.concat([this.#rest, bytes]) : bytes
-    if (this.theirId.length === 0) {
+  #onData(bytes: Buffer): void {
+    let rest = this.#buffered.length > 0 ? Buffer.concat([this.#buffered, bytes]) : bytes
+    if (this.remotePeerId.length === 0) {
       if (rest.length < HANDSHAKE_BYTES) {
-        this.#rest = rest
+        this.#buffered = rest
         return
       }
-      this.theirId = Buffer.from(rest.subarray(48, HANDSHAKE_BYTES))
+      this.remotePeerId = Buffer.from(rest.subarray(48, HANDSHAKE_BYTES))
       rest = rest.subarray(HANDSHAKE_BYTES)
-      if (this.socket.bytesWritten === 0) this.#greet(this.theirId)
-      this.#hear.greeted(this)
+      if (this.socket.bytesWritten === 0) this.#sendHandshake(this.remotePeerId)
+      this.#handlers.onHandshake(this)
     }
     while (rest.length >= 4) {
       const length = rest.readUInt32BE(0)
       if (length > MAX_MESSAGE_BYTES) this.socket.destroy()
       if (length > MAX_MESSAGE_BYTES || rest.length < 4 + length) break
-      if (length > 0) this.#hearOne(rest[4]!, rest.subarray(5, 4 + length))
+      if (length > 0) this.#handleMessage(rest[4]!, rest.subarray(5, 4 + length))
       rest = rest.subarray(4 + length)
     }
-    this.#rest = Buffer.from(rest)
+    this.#buffered = Buffer.from(rest)
   }
 
-  #hearOne(id: number, body: Buffer): void {
+  #handleMessage(id: number, body: Buffer): void {
     // Record the remote peer's extension message IDs from its extended handshake (BEP 10).
     if (id === EXTENDED && body[0] === 0)
       for (const [, name = '', number] of body.toString('latin1').matchAll(/\d:(ut_\w+?)i(\d+)e/g))
-        this.notes.set(name, Number(number))
-    this.#hear.message(this, id, body)
+        this.state.set(name, Number(number))
+    this.#handlers.message(this, id, body)
   }
 }
 

@@ -12,7 +12,7 @@ const DIALS_AT_ONCE = 100
 const REDIAL_MS = 1000
 
 export type Peers = {
-  readonly way: string
+  readonly behavior: string
   readonly torrent: string
   readonly file?: string | undefined
   /** Listen addresses, as ADDRESS:PORT. Each is a separate peer. */
@@ -31,15 +31,15 @@ const split = (endpoint: string): { host: string; port: number } => {
 }
 
 export async function runSimulatedPeers(peers: Peers): Promise<void> {
-  const behavior = BEHAVIORS[peers.way]?.(peers.rate ?? Number.POSITIVE_INFINITY)
+  const behavior = BEHAVIORS[peers.behavior]?.(peers.rate ?? Number.POSITIVE_INFINITY)
   if (behavior === undefined)
-    throw new Error(`unknown behavior ${peers.way}; available: ${Object.keys(BEHAVIORS).join(', ')}`)
+    throw new Error(`unknown behavior ${peers.behavior}; available: ${Object.keys(BEHAVIORS).join(', ')}`)
   const target = readTarget(peers.torrent, peers.file)
   const handlers: PeerHandlers = { message: () => {}, ...behavior }
   const newId = (): Buffer => Buffer.concat([Buffer.from('-BAD000-'), randomBytes(12)])
   const one = newId()
   const attach = (socket: Socket): PeerConnection => {
-    const id = behavior.mirrors === true ? null : behavior.sameId === true ? one : newId()
+    const id = behavior.mirrorsPeerId === true ? null : behavior.sameId === true ? one : newId()
     return new PeerConnection(socket, target, id, handlers)
   }
   for (const endpoint of peers.listen) {

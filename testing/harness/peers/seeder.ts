@@ -7,7 +7,7 @@ const TICK_MS = 50
 const BATCH = 64
 
 type Request = { readonly piece: number; readonly begin: number; readonly length: number }
-type Queue = { readonly line: PeerConnection; readonly requests: Request[]; allowance: number }
+type Queue = { readonly connection: PeerConnection; readonly requests: Request[]; allowance: number }
 
 /** Returns the bytes to send for a block. `number` counts the blocks served so far. */
 export type BlockTransform = (block: Uint8Array, number: number) => Uint8Array
@@ -15,22 +15,22 @@ export type BlockTransform = (block: Uint8Array, number: number) => Uint8Array
 export class BlockServer {
   readonly #queues = new Map<PeerConnection, Queue>()
   readonly #bytesPerSecond: number
-  readonly #spoil: BlockTransform
+  readonly #transform: BlockTransform
   #served = 0
 
   /** `bytesPerSecond` is the limit per connection. Infinity means unlimited. */
-  constructor(bytesPerSecond: number, spoil: BlockTransform = (block) => block) {
+  constructor(bytesPerSecond: number, transform: BlockTransform = (block) => block) {
     this.#bytesPerSecond = bytesPerSecond
-    this.#spoil = spoil
+    this.#transform = transform
     if (Number.isFinite(bytesPerSecond)) setInterval(() => this.#tick(), TICK_MS)
   }
 
-  request(line: PeerConnection, body: Buffer): void {
-    const queue = this.#queues.get(line) ?? { line, requests: [], allowance: 0 }
-    if (!this.#queues.has(line)) {
-      this.#queues.set(line, queue)
-      line.socket.on('close', () => this.#queues.delete(line))
-      line.socket.on('drain', () => this.#pump(queue))
+  request(connection: PeerConnection, body: Buffer): void {
+    const queue = this.#queues.get(connection) ?? { connection, requests: [], allowance: 0 }
+    if (!this.#queues.has(connection)) {
+      this.#queues.set(connection, queue)
+      connection.socket.on('close', () => this.#queues.delete(connection))
+      connection.socket.on('drain', () => this.#pump(queue))
     }
     queue.requests.push({
       piece: body.readUInt32BE(0),
@@ -48,23 +48,23 @@ export class BlockServer {
       queue.allowance = Math.min(queue.allowance + more, 4 * more + 16_384)
       while (queue.requests.length > 0 && queue.allowance >= queue.requests[0]!.length) {
         queue.allowance -= queue.requests[0]!.length
-        this.#send(queue.line, queue.requests.shift()!)
+        this.#send(queue.connection, queue.requests.shift()!)
       }
     }
   }
 
   #pump(queue: Queue): void {
     if (Number.isFinite(this.#bytesPerSecond)) return
-    while (queue.requests.length > 0 && queue.line.idle && queue.line.alive) {
-      queue.line.socket.cork()
-      for (const request of queue.requests.splice(0, BATCH)) this.#send(queue.line, request)
-      queue.line.socket.uncork()
+    while (queue.requests.length > 0 && queue.connection.idle && queue.connection.alive) {
+      queue.connection.socket.cork()
+      for (const request of queue.requests.splice(0, BATCH)) this.#send(queue.connection, request)
+      queue.connection.socket.uncork()
     }
   }
 
   #send(line: PeerConnection, { piece, begin, length }: Request): void {
     const from = piece * line.target.pieceBytes + begin
-    const block = this.#spoil(line.target.content.subarray(from, from + length), this.#served++)
+    const block = this.#transform(line.target.content.subarray(from, from + length), this.#served++)
     line.send(PIECE, words(piece, begin), block)
   }
 }

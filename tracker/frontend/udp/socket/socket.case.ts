@@ -67,7 +67,12 @@ const fixtures: Fixture[] = []
 async function setUp(
   traits: SocketTraits,
   hosts: readonly string[],
-  options: { workers?: number; pendingCount?: number; limits?: Partial<WorkerLimits>; details?: boolean } = {},
+  options: {
+    workers?: number
+    pendingCount?: number
+    limits?: Partial<WorkerLimits>
+    details?: boolean
+  } = {},
 ): Promise<Fixture> {
   const replica = new LocalReplica(16 << 20, {}, options.details)
   const producers = []
@@ -215,7 +220,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     c.sendRaw(new Uint8Array(1400).fill(0xff))
     assert.ok(await c.silence(), 'invalid datagrams get no response')
     const expectError = async (bytes: Uint8Array, pattern: RegExp) => {
-      const response = await c.ask(bytes, 77)
+      const response = await c.request(bytes, 77)
       assert.match(response.kind === 'error' ? response.message : response.kind, pattern)
     }
     await expectError(good.subarray(0, ANNOUNCE_BYTES - 1), /truncated/)
