@@ -1,5 +1,6 @@
 // The option table of `skep agent`. It defines the help text, environment variables, the `agent:` section of
-// the config file, `--print-config` and shell completion. Runtime settings are defined in wire/agent/control.ts.
+// the config file, `--print-config` and shell completion. Runtime settings are defined in
+// wire/agent/control.ts.
 
 import { keysOf, type Option, type OptionTable } from '@skep/cli/options/options.ts'
 import {
@@ -119,7 +120,8 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'agent',
     type: FOLDERS,
     default: [],
-    description: 'Additional directories that publish, move and add --folder may use, besides --download-dir.',
+    description:
+      'Additional directories that publish, move and add --folder may use, besides --download-dir.',
   },
   recheck: {
     flag: 'recheck',

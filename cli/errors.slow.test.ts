@@ -84,7 +84,7 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     ],
     ['skep announce', 64, /missing required argument 'url'; skep announce --help/],
     ['skep announce foo', 64, /foo is not a URL; use udp:\/\/host:port/],
-    ['skep announce --patience x udp://127.0.0.1:1', 64, /seconds, at most 600; skep announce --help/],
+    ['skep announce --timeout x udp://127.0.0.1:1', 64, /seconds up to 600; {2}skep announce --help/],
     ['skep multicast --group 192.0.2.1:5556', 64, /--group is .*: it must be an IPv4 multicast address/],
     ['skep multicast --group off --group6 off', 64, /cannot both be off/],
     ['skep discover --timeout x', 64, /--timeout is "x": it must be a duration/],

@@ -21,7 +21,10 @@ test('bounds memory while the reader is stalled, and reports the number of dropp
   output.onRecovered = (count) => reported.push(count)
   const line = 'x'.repeat(64 * 1024)
   for (let i = 0; i < 100; i++) output.write(line)
-  assert.ok(stream.writableLength <= 1024 * 1024 + 2 * line.length, `${stream.writableLength} bytes are buffered`)
+  assert.ok(
+    stream.writableLength <= 1024 * 1024 + 2 * line.length,
+    `${stream.writableLength} bytes are buffered`,
+  )
   const written = 100 - output.droppedLines
   while (lines.length < written || stream.writableLength > 0) {
     take()

@@ -25,7 +25,8 @@ export class Output {
   }
 
   write(text: string): void {
-    if (this.stream.writableLength > MAX_BUFFERED_BYTES) this.drop('the reader of standard output is too slow')
+    if (this.stream.writableLength > MAX_BUFFERED_BYTES)
+      this.drop('the reader of standard output is too slow')
     else
       this.stream.write(text, (error) => {
         if (error == null) this.onWritten()

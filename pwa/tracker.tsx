@@ -2,8 +2,8 @@
 // cluster token and is not installable.
 
 import { render } from 'preact'
-import { ClusterSignIn } from './cluster/sign-in.tsx'
 import { openCluster } from './cluster/entry.ts'
+import { ClusterSignIn } from './cluster/sign-in.tsx'
 import { ToastBar } from './components/toast.tsx'
 import { openPreferences } from './state/preferences.ts'
 import './styles/tokens.css'

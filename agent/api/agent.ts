@@ -1,7 +1,14 @@
 // The interface through which the control port uses the agent. It is independent of sockets and
 // authentication.
 
-import type { AgentRow, Command, Details, DetailsPart, Results, TorrentRow } from '@skep/wire/agent/control.ts'
+import type {
+  AgentRow,
+  Command,
+  Details,
+  DetailsPart,
+  Results,
+  TorrentRow,
+} from '@skep/wire/agent/control.ts'
 import type { PushSubscriptionJson } from '@skep/wire/agent/control-fields.ts'
 
 /** Commands that the control port handles itself instead of passing them to `run`. */

@@ -58,7 +58,10 @@ export class ClusterProxy {
       if (upstreamResponse === 'silent')
         return sendConnectError(response, 504, 'deadline_exceeded', 'the tracker did not respond in time')
       const { 'content-type': type = 'application/json' } = upstreamResponse.headers
-      response.writeHead(upstreamResponse.statusCode ?? 502, { 'content-type': type, 'cache-control': 'no-store' })
+      response.writeHead(upstreamResponse.statusCode ?? 502, {
+        'content-type': type,
+        'cache-control': 'no-store',
+      })
       await pipeline(upstreamResponse, response).catch(() => response.destroy())
       return
     }

@@ -18,10 +18,10 @@ import {
 } from '@skep/wire/agent/control.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import type { ControlledAgent, PushApi } from './agent.ts'
-import type { IdempotencyCache } from './result-cache.ts'
+import { CommandError } from './auth/command-error.ts'
 import { DATA_SAVER_INTERVAL_MS, type Feed, type FeedSubscriber } from './feed.ts'
 import type { MediaReadRequest } from './media.ts'
-import { CommandError } from './auth/command-error.ts'
+import type { IdempotencyCache } from './result-cache.ts'
 
 /** Maximum number of commands in flight per connection. */
 const MAX_COMMANDS_IN_FLIGHT = 64

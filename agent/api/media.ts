@@ -6,10 +6,10 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { FileChunk, Media as MediaUrl } from '@skep/wire/agent/control.ts'
-import type { Access } from './auth/access.ts'
 import type { ControlledAgent, MediaFile } from './agent.ts'
-import type { Principal } from './auth/devices.ts'
+import type { Access } from './auth/access.ts'
 import { CommandError } from './auth/command-error.ts'
+import type { Principal } from './auth/devices.ts'
 
 /** Media types by file extension. SVG, HTML and PDF are excluded because they can contain scripts. */
 const TYPES: Readonly<Record<string, string>> = {
@@ -72,8 +72,8 @@ export class Media {
   }
 
   /**
-   * Returns a signed URL, which is valid until it expires or `principal` is revoked. Throws a command error if
-   * the file is unknown or unreadable.
+   * Returns a signed URL, which is valid until it expires or `principal` is revoked. Throws a command error
+   * if the file is unknown or unreadable.
    */
   urlOf(infoHash: string, file: number, principal: Principal): MediaUrl {
     const found = this.agent.mediaFile(infoHash, file)

@@ -3,9 +3,9 @@
 
 import type { IncomingMessage } from 'node:http'
 import { readPairingRequest } from '@skep/wire/agent/pairing.ts'
-import { readRequestBody } from './body.ts'
-import type { Devices } from './auth/devices.ts'
 import { CommandError } from './auth/command-error.ts'
+import type { Devices } from './auth/devices.ts'
+import { readRequestBody } from './body.ts'
 
 const MAX_REQUEST_BYTES = 2048
 

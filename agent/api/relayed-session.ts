@@ -4,21 +4,21 @@
 
 import {
   encodeEnd,
-  FRAME,
   encodeKey,
+  FRAME,
   PAIRING_CHANNEL,
   RELAY_CLOSE,
   SESSION_PROLOGUE,
   TARGET,
 } from '@skep/wire/agent/agent-relay.ts'
 import { CLOSE, MAX_CONTROL_MESSAGE_BYTES } from '@skep/wire/agent/control-socket.ts'
+import { type PairingReply, readPairingRequest } from '@skep/wire/agent/pairing.ts'
 import { SESSION_BYTES, SHARE_BYTES, share } from '@skep/wire/crypto/cpace.ts'
 import { type Ciphers, ciphersOf, noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
-import { type PairingReply, readPairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CLOSE_ABNORMAL, EncryptedChannel } from '@skep/wire/crypto/secure-channel.ts'
+import { CommandError } from './auth/command-error.ts'
 import type { Devices, Principal } from './auth/devices.ts'
 import type { Socket } from './connection.ts'
-import { CommandError } from './auth/command-error.ts'
 import type { ConnectionHandlers } from './server.ts'
 
 /** Timeout for the client's first encrypted message, in milliseconds. */
@@ -57,7 +57,11 @@ export class RelaySession {
   private readonly firstMessageTimer: NodeJS.Timeout
 
   /** `first` is a `TARGET` byte followed by the client's handshake message. */
-  constructor(first: Uint8Array, options: RelaySessionOptions, send: (kind: number, body: Uint8Array) => void) {
+  constructor(
+    first: Uint8Array,
+    options: RelaySessionOptions,
+    send: (kind: number, body: Uint8Array) => void,
+  ) {
     this.options = options
     this.send = send
     this.firstMessageTimer = setTimeout(
@@ -105,8 +109,10 @@ export class RelaySession {
       onMessage: (text) => this.onMessage(text),
       onClose: (code, reason) => {
         // A wrong code yields a different key, so the first record fails to decrypt.
-        const isWrongCode = code === CLOSE_ABNORMAL && this.code !== null && !this.gotFirstMessage && !this.isEnded
-        if (isWrongCode) this.end(RELAY_CLOSE.code, this.options.devices.recordFailedAttempt(this.options.now()))
+        const isWrongCode =
+          code === CLOSE_ABNORMAL && this.code !== null && !this.gotFirstMessage && !this.isEnded
+        if (isWrongCode)
+          this.end(RELAY_CLOSE.code, this.options.devices.recordFailedAttempt(this.options.now()))
         else this.end(code === CLOSE_ABNORMAL ? CLOSE.malformed : code, reason)
       },
     })

@@ -1,6 +1,6 @@
 // The control port's HTTP server. It serves commands over WebSocket, media, the web UI, probes and metrics,
-// and is the agent's only user of the `ws` package. Rejects cross-origin requests (see auth/access.ts), slow or
-// oversized requests, and connections over the limit.
+// and is the agent's only user of the `ws` package. Rejects cross-origin requests (see auth/access.ts), slow
+// or oversized requests, and connections over the limit.
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -18,16 +18,16 @@ import {
 import { PAIRING_PATH } from '@skep/wire/agent/pairing.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { WebUiFiles } from '../../pwa/files.ts'
-import type { Access } from './auth/access.ts'
 import type { ControlledAgent, PushApi } from './agent.ts'
-import { IdempotencyCache } from './result-cache.ts'
-import { type ClusterProxy, isProxiedCall, sendConnectError } from './cluster-proxy.ts'
+import type { Access } from './auth/access.ts'
+import { CommandError } from './auth/command-error.ts'
 import type { Devices, Principal } from './auth/devices.ts'
+import { type ClusterProxy, isProxiedCall, sendConnectError } from './cluster-proxy.ts'
+import { ControlConnection, type DeviceApi, type Result, type Socket } from './connection.ts'
 import { DATA_SAVER_INTERVAL_MS, Feed } from './feed.ts'
 import { Media } from './media.ts'
-import { ControlConnection, type DeviceApi, type Result, type Socket } from './connection.ts'
 import { handlePairingRequest } from './pairing-endpoint.ts'
-import { CommandError } from './auth/command-error.ts'
+import { IdempotencyCache } from './result-cache.ts'
 
 /** Maximum number of control WebSockets. */
 const MAX_WEBSOCKETS = 64
@@ -239,7 +239,10 @@ export class ControlServer {
 
   /** Proxies a web UI connection to another agent that is connected to the local cluster's relay. */
   private proxyToRelay(cluster: ClusterProxy, request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    const principal = this.options.access.authenticateWebSocket(request.headers['sec-websocket-protocol'], WEB_UI_PROTOCOL)
+    const principal = this.options.access.authenticateWebSocket(
+      request.headers['sec-websocket-protocol'],
+      WEB_UI_PROTOCOL,
+    )
     if (principal === null) {
       socket.end('HTTP/1.1 401 Unauthorized\r\nconnection: close\r\n\r\n')
       return

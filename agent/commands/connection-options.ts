@@ -8,7 +8,7 @@ import { describeFileError } from '@skep/cli/errors.ts'
 import { NO_PERMISSION, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { trustCaFile } from '@skep/cli/tls/trust.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
-import { AgentError, AgentClient } from './connection.ts'
+import { AgentClient, AgentError } from './connection.ts'
 
 const DATA_DIR = './skep-data/agent'
 /** Files in the agent's data directory that contain the control token and the control address. */

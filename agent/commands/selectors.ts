@@ -63,5 +63,7 @@ export function selectFiles(arg: string, files: readonly FileRow[]): readonly Fi
   const label = sanitizeForTerminal(arg)
   if (suffixMatches.length === 0) throw new UsageError(`no file matches ${label}; see skep agent show`)
   const examples = suffixMatches.slice(0, 5).map(({ path }) => sanitizeForTerminal(path))
-  throw new UsageError(`${label} is ambiguous: it matches ${suffixMatches.length} files: ${examples.join(', ')}`)
+  throw new UsageError(
+    `${label} is ambiguous: it matches ${suffixMatches.length} files: ${examples.join(', ')}`,
+  )
 }

@@ -11,8 +11,8 @@ import { type TestContext, test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
-import { HashPool } from '../storage/hashing/pool.ts'
 import { hash } from '../storage/hashing/hash.ts'
+import { HashPool } from '../storage/hashing/pool.ts'
 import { createTorrent } from './create.ts'
 
 const FOLDERS = 12

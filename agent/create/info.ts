@@ -2,7 +2,12 @@
 // libtorrent and mktorrent, so the same files get the same info-hash with any of these tools.
 
 import { type Encodable, encode, latin1 } from '../../wire/bittorrent/bencode.ts'
-import { type ContentFile, type Contents, type Hash, METAINFO_LIMITS } from '../../wire/bittorrent/contents.ts'
+import {
+  type ContentFile,
+  type Contents,
+  type Hash,
+  METAINFO_LIMITS,
+} from '../../wire/bittorrent/contents.ts'
 import { heightOf, LEAF_BYTES, merkleRoot, NODE_BYTES, widthOf } from '../../wire/bittorrent/merkle.ts'
 import type { Sources } from './files.ts'
 
@@ -61,7 +66,14 @@ export function layOut(
   const laidOut: ContentFile[] = []
   let lengthBytes = 0
   const add = (path: readonly string[], length: number, executable: boolean, padding: boolean): void => {
-    laidOut.push({ path, lengthBytes: length, offsetBytes: lengthBytes, executable, padding, piecesRoot: null })
+    laidOut.push({
+      path,
+      lengthBytes: length,
+      offsetBytes: lengthBytes,
+      executable,
+      padding,
+      piecesRoot: null,
+    })
     lengthBytes += length
   }
   for (const file of files) {

@@ -1,7 +1,7 @@
 // Fetches a small HTTP(S) response from an untrusted server, such as a tracker response or a .torrent file.
-// Size (also after decompression), time and redirects are limited. `AddressPolicy` checks every hop against SSRF, and
-// the checked address is the one that is dialed. If an address is slow, the next one is tried in parallel.
-// Rejects other protocols and redirects from HTTPS to HTTP.
+// Size (also after decompression), time and redirects are limited. `AddressPolicy` checks every hop against
+// SSRF, and the checked address is the one that is dialed. If an address is slow, the next one is tried in
+// parallel. Rejects other protocols and redirects from HTTPS to HTTP.
 
 import { once } from 'node:events'
 import { type Agent, type ClientRequest, type IncomingMessage, request as requestHttp } from 'node:http'
@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { unzip } from 'node:zlib'
 import { decode } from '@skep/wire/bittorrent/bencode.ts'
 import { REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
-import { type HostPort, hostPortOf, type AddressPolicy } from './address-policy.ts'
+import { type AddressPolicy, type HostPort, hostPortOf } from './address-policy.ts'
 
 /** Delay before the next address is tried in parallel. */
 const FALLBACK_DELAY_MS = 1500
@@ -103,7 +103,9 @@ export async function open(first: string, limits: HttpRequestOptions): Promise<O
     const resolved = await limits.addressPolicy.resolve(hostPort)
     if (!resolved.ok) throw new FetchError(resolved.reason)
     const { family } = limits
-    const addresses = resolved.addresses.filter((address) => !family || address.includes(':') === (family === 6))
+    const addresses = resolved.addresses.filter(
+      (address) => !family || address.includes(':') === (family === 6),
+    )
     if (addresses.length === 0) throw new FetchError(`${hostPort.host} has no IPv${family} address`)
     const from = url
     const { response, address } = await raceAddresses(addresses, limits.signal, (one, signal) =>
@@ -222,9 +224,7 @@ async function readBody(response: IncomingMessage, maxBytes: number): Promise<Ui
   const body = Buffer.concat(chunks)
   if (!/^((x-)?gzip|deflate)$/i.test(response.headers['content-encoding'] ?? '')) return body
   return promisify(unzip)(body, { maxOutputLength: maxBytes }).catch(() => {
-    throw new FetchError(
-      `the compressed response is invalid, or expands past the limit of ${maxBytes} bytes`,
-    )
+    throw new FetchError(`the compressed response is invalid, or expands past the limit of ${maxBytes} bytes`)
   })
 }
 

@@ -11,8 +11,8 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { decodeHandshake, encodeHandshake, HANDSHAKE_BYTES } from '@skep/wire/bittorrent/peer-wire.ts'
-import { Disk } from '../storage/io/disk.ts'
 import { createTorrent } from '../create/create.ts'
+import { Disk } from '../storage/io/disk.ts'
 import { openPeerManager, type PeerManager } from './peer-manager.ts'
 
 const PIECE_BYTES = 4 * 1024 * 1024
@@ -76,7 +76,10 @@ for (const version of ['v2', 'hybrid'] as const)
     await complete.promise
     assert(readFileSync(pathOf('leecher/file')).equals(data))
     // Either peer can be asked first. Hashes from the malicious peer fail their proof.
-    assert(eventKinds.includes('block-hashes') || eventKinds.includes('bad-hashes'), 'block hashes were requested')
+    assert(
+      eventKinds.includes('block-hashes') || eventKinds.includes('bad-hashes'),
+      'block hashes were requested',
+    )
     assert.equal(run.torrent.counts.banned, 1)
   })
 
@@ -92,7 +95,13 @@ test('responds with the v2 info-hash to a v1 handshake for a hybrid torrent that
   })
   assert(created.ok)
   const infoHashes = swarmHashes(created.metainfo)
-  await peers.open({ infoHashes, contents: created.metainfo, folder, published: true, events: { onComplete() {} } })
+  await peers.open({
+    infoHashes,
+    contents: created.metainfo,
+    folder,
+    published: true,
+    events: { onComplete() {} },
+  })
   for (const v2 of [false, true]) {
     const socket = connect(peers.port, '127.0.0.1')
     const flags = { dht: false, fast: false, extended: false, v2 }

@@ -1,18 +1,18 @@
 // Downloads the metadata of a magnet link (BEP 9). It passes peer messages to `stepMetadata` until the info
-// dictionary is complete. The connections are then transferred to the torrent's main loop (torrent-loop.ts). It never
-// transfers pieces.
+// dictionary is complete. The connections are then transferred to the torrent's main loop (torrent-loop.ts).
+// It never transfers pieces.
 
 import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
 import { decodeMetadata, EXTENDED, encodeMetadata } from '@skep/wire/bittorrent/extensions.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { sendExtendedHandshake } from '../peer/extensions.ts'
-import type { PeerLimiters, PeerConnection, PeerOwner } from '../peer/peer-connection.ts'
+import type { PeerConnection, PeerLimiters, PeerOwner } from '../peer/peer-connection.ts'
 import { RateLimiter } from '../peer/rate-limit.ts'
 import { hash } from '../storage/hashing/hash.ts'
-import { Swarm, type SwarmResources } from './peer-set.ts'
-import type { PeerNumber } from '../torrent/state/events.ts'
 import { Metadata, type MetadataEffects, type MetadataEvent, stepMetadata } from '../torrent/metadata.ts'
+import type { PeerNumber } from '../torrent/state/events.ts'
+import { Swarm, type SwarmResources } from './peer-set.ts'
 
 export type MagnetOptions = {
   /** The 20-byte v1 info-hash, or null for a v2-only torrent. */
@@ -105,7 +105,8 @@ export class MetadataDownload extends Swarm<MetadataEvent> implements PeerOwner 
         const connection = peer(to)!
         if (connection.handshake.fast) connection.sendMessage(MESSAGE.haveNone)
         sendExtendedHandshake(connection, resources.self, null, false)
-        if (resources.dht !== null && connection.handshake.dht) connection.sendMessage(MESSAGE.port, resources.dht.port)
+        if (resources.dht !== null && connection.handshake.dht)
+          connection.sendMessage(MESSAGE.port, resources.dht.port)
       },
       connect: (candidate) => resources.connectionManager.dial(this, candidate),
       disconnect: (to, reason) => peer(to)?.close(reason),

@@ -3,13 +3,13 @@
 
 import { randomBytes } from 'node:crypto'
 import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
+import { type ConnectionLimits, ConnectionManager, type Encryption } from '../peer/connection-manager.ts'
+import { Bucket } from '../peer/rate-limit.ts'
+import { SendScheduler } from '../peer/write-scheduler.ts'
 import type { Disk } from '../storage/io/disk.ts'
 import { type MagnetOptions, MetadataDownload } from './metadata-loop.ts'
-import { Bucket } from '../peer/rate-limit.ts'
-import { type ConnectionLimits, ConnectionManager, type Encryption } from '../peer/connection-manager.ts'
-import { SendScheduler } from '../peer/write-scheduler.ts'
-import { openRun, type RateLimits, type RunOptions, type TorrentRun } from './torrent-loop.ts'
 import type { DhtNode, SwarmResources, TorrentLimits } from './peer-set.ts'
+import { openRun, type RateLimits, type RunOptions, type TorrentRun } from './torrent-loop.ts'
 
 export type PeerManagerOptions = {
   readonly disk: Disk

@@ -4,17 +4,17 @@
 
 import { decodePex, EXTENDED } from '@skep/wire/bittorrent/extensions.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
-import type { Disk } from '../storage/io/disk.ts'
 import { mayReferTo } from '../discovery/address-policy.ts'
-import type { LocalIdentity } from '../peer/extensions.ts'
-import type { PeerTransport } from '../peer/transport/transport.ts'
-import { type PeerLimiters, PeerConnection, type PeerOwner } from '../peer/peer-connection.ts'
-import type { Bucket } from '../peer/rate-limit.ts'
 import type { ConnectableTorrent, ConnectionManager } from '../peer/connection-manager.ts'
+import type { LocalIdentity } from '../peer/extensions.ts'
+import { PeerConnection, type PeerLimiters, type PeerOwner } from '../peer/peer-connection.ts'
+import type { Bucket } from '../peer/rate-limit.ts'
+import type { PeerTransport } from '../peer/transport/transport.ts'
 import type { SendScheduler } from '../peer/write-scheduler.ts'
+import type { Disk } from '../storage/io/disk.ts'
 import type { Candidate, PeerNumber, Source, TorrentEvent } from '../torrent/state/events.ts'
-import type { Settings } from '../torrent/state/torrent.ts'
 import { mayUse } from '../torrent/state/private-sources.ts'
+import type { Settings } from '../torrent/state/torrent.ts'
 
 /** The agent's DHT node, as needed to exchange `port` messages with peers (BEP 5). */
 export type DhtNode = { readonly port: number; addNode(address: string, port: number): void }

@@ -94,7 +94,7 @@ export class BlockQueue {
   }
 
   /** Calls `visit` for each block in order, until it returns false. */
-  forEach(visit: (piece: number, begin: number, length: number) => boolean): void {
+  visitWhile(visit: (piece: number, begin: number, length: number) => boolean): void {
     const slots = this.ring.length / FIELDS
     for (let i = 0; i < this.used; i++) {
       const at = ((this.first + i) % slots) * FIELDS

@@ -61,7 +61,9 @@ export function sendMetadataPiece(to: PeerConnection, { infoBytes }: Contents, p
   const parts = Math.ceil(infoBytes.length / METADATA_PART_BYTES)
   const begin = part * METADATA_PART_BYTES
   const mayServe =
-    part < parts && to.waitingBytes < MAX_BUFFERED_BYTES && to.metadataPiecesSent < MAX_METADATA_COPIES * parts
+    part < parts &&
+    to.waitingBytes < MAX_BUFFERED_BYTES &&
+    to.metadataPiecesSent < MAX_METADATA_COPIES * parts
   if (mayServe) to.metadataPiecesSent++
   const bytes = infoBytes.subarray(begin, begin + METADATA_PART_BYTES)
   const message: MetadataMessage = mayServe

@@ -210,7 +210,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   private onChoked(): void {
     const throttled: [number, number, number][] = []
     if (this.handshake.fast)
-      this.throttledRequests.forEach((piece, begin, length) => throttled.push([piece, begin, length]) > 0)
+      this.throttledRequests.visitWhile((piece, begin, length) => throttled.push([piece, begin, length]) > 0)
     this.throttledRequests.clear()
     this.owner.handleEvent({ kind: 'choke', peer: this.number })
     for (const [piece, begin, length] of throttled) this.emitRequestEvent('reject', piece, begin, length)

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { RateLimiter, Bucket } from './rate-limit.ts'
+import { Bucket, RateLimiter } from './rate-limit.ts'
 
 const SECONDS = 10
 const BLOCK_BYTES = 16 * 1024

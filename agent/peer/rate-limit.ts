@@ -39,7 +39,10 @@ export class Bucket {
 
   private refill(nowMs: number): void {
     const bytesPerSecond = this.bytesPerSecond!
-    this.tokens = Math.min(bytesPerSecond * BURST_SECONDS, this.tokens + ((nowMs - this.atMs) / 1000) * bytesPerSecond)
+    this.tokens = Math.min(
+      bytesPerSecond * BURST_SECONDS,
+      this.tokens + ((nowMs - this.atMs) / 1000) * bytesPerSecond,
+    )
     this.atMs = nowMs
   }
 }

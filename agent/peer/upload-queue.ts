@@ -3,8 +3,8 @@
 
 import { BLOCK_HEAD_BYTES, encodeBlockHead } from '@skep/wire/bittorrent/peer-wire.ts'
 import { BlockQueue } from './block-queue.ts'
-import type { PeerTransport } from './transport/transport.ts'
 import type { RateLimiter } from './rate-limit.ts'
+import type { PeerTransport } from './transport/transport.ts'
 
 /** The torrent's source of blocks to upload. */
 export type BlockSource = {
@@ -71,13 +71,15 @@ export class UploadQueue {
 
   queuedRequestsOf(piece: number): readonly { readonly begin: number; readonly length: number }[] {
     const found: { begin: number; length: number }[] = []
-    this.queue.forEach((queuedPiece, begin, length) => queuedPiece !== piece || found.push({ begin, length }) > 0)
+    this.queue.visitWhile(
+      (queuedPiece, begin, length) => queuedPiece !== piece || found.push({ begin, length }) > 0,
+    )
     return found
   }
 
   /** Empties the queue, calling `visit` for every request. */
   clear(visit: (piece: number, begin: number, length: number) => void): void {
-    this.queue.forEach((piece, begin, length) => {
+    this.queue.visitWhile((piece, begin, length) => {
       visit(piece, begin, length)
       return true
     })
@@ -140,7 +142,7 @@ export class UploadQueue {
   private readAhead(): void {
     this.loadingPiece = this.queue.piece
     let ahead = 0
-    this.queue.forEach((piece, begin, length) => {
+    this.queue.visitWhile((piece, begin, length) => {
       this.source.load(piece, begin, length)
       ahead += length
       return ahead < READ_AHEAD_BYTES

@@ -1,15 +1,15 @@
 // The type of the services that all torrents in a session share.
 
 import type { Logger } from '@skep/cli/log.ts'
+import type { AddressPolicy } from '../discovery/address-policy.ts'
+import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
 import type { Dht } from '../discovery/dht/dht.ts'
 import type { Clusters } from '../discovery/local/clusters.ts'
 import type { LocalPeers } from '../discovery/local/local.ts'
-import type { AddressPolicy } from '../discovery/address-policy.ts'
 import type { Signer } from '../discovery/trackers/signer.ts'
 import type { Trackers } from '../discovery/trackers/trackers.ts'
-import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
-import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
+import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
 
 export type SessionContext = {
   readonly log: Logger

@@ -1,13 +1,13 @@
 // Builds the .torrent file and the magnet link that `export` and `publish` give to the user. A passkey can be
 // anywhere in a URL or a comment, so the default output keeps only what cannot hold one.
 
-import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
+import type { Exported } from '@skep/wire/agent/control.ts'
 import { type Bencode, decodeMembers, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
-import type { Exported } from '@skep/wire/agent/control.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
-import type { TorrentRecord } from './state/state-store.ts'
+import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
 import { STORED_LIMITS } from './sources.ts'
+import type { TorrentRecord } from './state/state-store.ts'
 
 const TRACKER_FIELDS = ['announce', 'announce-list']
 /** The top-level fields that describe the content. All others can contain a passkey. */
@@ -36,7 +36,10 @@ export type SharedTorrent = Pick<Exported, 'magnet' | 'omittedTrackersCount' | '
  *   peers. All other torrents keep the URLs that `shareableUrl` accepts.
  * - A private torrent, or one that lost a tracker URL, also loses its web seeds, comment and unknown fields.
  */
-export function exportForSharing({ bytes, contents, tiers, isOwn }: Original, withPasskeys: boolean): SharedTorrent {
+export function exportForSharing(
+  { bytes, contents, tiers, isOwn }: Original,
+  withPasskeys: boolean,
+): SharedTorrent {
   const decoded = decodeMembers(bytes, STORED_LIMITS)
   if (!decoded.ok) throw new RangeError(decoded.reason)
   const shared = (url: string): string | null =>

@@ -11,17 +11,17 @@ import type {
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
 import { publicUrl, shareableUrl, skepPasskeyOf, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
-import type { ControlledAgent, MediaFile, AgentCommand } from '../api/agent.ts'
+import type { AgentCommand, ControlledAgent, MediaFile } from '../api/agent.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { createTorrent } from '../create/create.ts'
 import type { AddressPolicy } from '../discovery/address-policy.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
-import type { AllowedPaths } from './state/allowed-paths.ts'
 import type { SessionContext } from './context.ts'
 import { exportForSharing } from './export.ts'
-import { candidateOf } from './state/priorities.ts'
 import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
 import { findSource, readTorrent } from './sources.ts'
+import type { AllowedPaths } from './state/allowed-paths.ts'
+import { candidateOf } from './state/priorities.ts'
 import type { Origin } from './state/state-store.ts'
 import { keptFiles } from './status.ts'
 import { reportPublication, servicesOf } from './tracker-api.ts'
@@ -143,7 +143,9 @@ export class CommandHandler implements ControlledAgent {
         session.find([command.torrent])[0]!.connect(command.peers.map(candidateOf))
         return null
       case 'move':
-        return keptFiles(await session.find([command.torrent])[0]!.move(await allowedPaths.resolveAllowed(command.folder)))
+        return keptFiles(
+          await session.find([command.torrent])[0]!.move(await allowedPaths.resolveAllowed(command.folder)),
+        )
       case 'rename':
         return keptFiles(await session.find([command.torrent])[0]!.rename(command.file, command.name))
     }
@@ -264,7 +266,9 @@ export class CommandHandler implements ControlledAgent {
     const [entry] = this.options.session.find([torrent])
     const { contents, bytes } = await entry!.torrentFile()
     const { name, tiers, trackers, whole } = entry!.record
-    const personal = whole ? withPersonalUrls(tiers, [...trackers, ...this.options.context.extraTrackers]) : tiers
+    const personal = whole
+      ? withPersonalUrls(tiers, [...trackers, ...this.options.context.extraTrackers])
+      : tiers
     const { bytes: file, ...sharing } = exportForSharing(
       { bytes, contents, tiers: personal, isOwn: whole && !contents.private },
       passkeys,

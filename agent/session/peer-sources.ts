@@ -1,17 +1,18 @@
-// A torrent's peer discovery through trackers, the DHT and the local network. agent/torrent/state/private-sources.ts decides which
-// sources are allowed. Stopping does not wait for the `stopped` announces.
+// A torrent's peer discovery through trackers, the DHT and the local network.
+// agent/torrent/state/private-sources.ts decides which sources are allowed. Stopping does not wait for the
+// `stopped` announces.
 
-import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
+import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import type { DhtSubscription } from '../discovery/dht/dht.ts'
 import type { AnnounceStats } from '../discovery/trackers/tiers.ts'
 import type { TrackerView } from '../discovery/trackers/trackers.ts'
-import type { TorrentRecord } from './state/state-store.ts'
-import { leftBytes } from './status.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
-import type { SessionContext } from './context.ts'
 import type { Candidate, Source } from '../torrent/state/events.ts'
 import { mayUse } from '../torrent/state/private-sources.ts'
+import type { SessionContext } from './context.ts'
+import type { TorrentRecord } from './state/state-store.ts'
+import { leftBytes } from './status.ts'
 
 /** Target number of connected peers. Announces request the difference. */
 const PEERS_WANTED = 50
@@ -35,7 +36,13 @@ export function announceStatsOf(run: TorrentRun | null, metadataPeers: number): 
   const { complete, peers, upBytes, downBytes } = run.torrent
   const peersWanted = complete ? 0 : Math.max(0, PEERS_WANTED - peers.size)
   const bytesLeft = leftBytes(run)
-  return { uploaded: upBytes, downloaded: downBytes, left: bytesLeft, isPartialSeed: complete && bytesLeft > 0, peersWanted }
+  return {
+    uploaded: upBytes,
+    downloaded: downBytes,
+    left: bytesLeft,
+    isPartialSeed: complete && bytesLeft > 0,
+    peersWanted,
+  }
 }
 
 /**
@@ -94,10 +101,19 @@ export function watchSwarm(
     views = [view]
     onTrackerChange()
   })
-  return { infoHashes: [], isPrivate, trackers: () => views, completed: () => {}, updateTrackers: () => {}, stop }
+  return {
+    infoHashes: [],
+    isPrivate,
+    trackers: () => views,
+    completed: () => {},
+    updateTrackers: () => {},
+    stop,
+  }
 }
 
-/** Pings the DHT nodes that a .torrent file lists (BEP 5), as far as `AddressPolicy` allows their addresses. */
+/**
+ * Pings the DHT nodes that a .torrent file lists (BEP 5), as far as `AddressPolicy` allows their addresses.
+ */
 export function addDhtNodes(
   { dht, addressPolicy }: SessionContext,
   torrent: Pick<Metainfo, 'private'> & Partial<Pick<Metainfo, 'nodes'>>,
@@ -111,7 +127,8 @@ export function addDhtNodes(
 
 export function startPeerDiscovery(shared: SessionContext, options: PeerDiscoveryOptions): PeerDiscovery {
   const { trackers, dht, localDiscovery, clusters, peers, extraTrackers } = shared
-  const { infoHashes, isPrivate, completed, onCompletedAcknowledged, stats, onPeers, onTrackerChange } = options
+  const { infoHashes, isPrivate, completed, onCompletedAcknowledged, stats, onPeers, onTrackerChange } =
+    options
   let { record } = options
   let dhtSubscriptions: readonly DhtSubscription[] = []
   const others = mayUse('other-trackers', isPrivate)

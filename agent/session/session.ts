@@ -3,20 +3,20 @@
 
 import { join } from 'node:path'
 import type { Added, AgentRow, KeptFile, Removed, Settings, TorrentRow } from '@skep/wire/agent/control.ts'
-import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { slowSeedingLimit } from '@skep/wire/agent/seeding.ts'
-import { type ActiveLimits, activeLimitsAt } from './state/speed-schedule.ts'
+import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { exists } from '../storage/fs/file-state.ts'
-import type { Deletion } from '../storage/ownership/remove.ts'
-import { TorrentHandle } from './torrent-handle.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
-import { RECORD_DEFAULTS, type TorrentRecord, withTrackers, withWebSeeds } from './state/state-store.ts'
-import { agentStoppingError } from './state/errors.ts'
-import { keptFiles } from './status.ts'
+import type { Deletion } from '../storage/ownership/remove.ts'
 import type { SessionContext } from './context.ts'
 import { readTorrent, STORED_LIMITS, type TorrentSource } from './sources.ts'
+import { agentStoppingError } from './state/errors.ts'
 import type { LimitsUpdate } from './state/priorities.ts'
+import { type ActiveLimits, activeLimitsAt } from './state/speed-schedule.ts'
+import { RECORD_DEFAULTS, type TorrentRecord, withTrackers, withWebSeeds } from './state/state-store.ts'
+import { keptFiles } from './status.ts'
+import { TorrentHandle } from './torrent-handle.ts'
 
 /** Interval at which the alternative limit schedule and slow seeding are reevaluated, in milliseconds. */
 const SCHEDULE_MS = 10_000
@@ -232,7 +232,11 @@ export class Session {
     })
   }
 
-  async label(entries: readonly TorrentHandle[], add: readonly string[], remove: readonly string[]): Promise<void> {
+  async label(
+    entries: readonly TorrentHandle[],
+    add: readonly string[],
+    remove: readonly string[],
+  ): Promise<void> {
     const all = entries.map(({ record }) =>
       [...new Set([...record.labels, ...add])].filter((label) => !remove.includes(label)),
     )

@@ -1,20 +1,20 @@
 // Resolves the source of a torrent: a magnet link, a .torrent file, or the URL of one. Rejects invalid input
 // with a reason. Downloads obey the address policy in agent/discovery/address-policy.ts.
 
-import { hash } from '../storage/hashing/hash.ts'
 import { isIP } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
+import type { Command } from '@skep/wire/agent/control.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
-import type { Command } from '@skep/wire/agent/control.ts'
 import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { CommandError } from '../api/auth/command-error.ts'
-import { fetchWithLimits } from '../discovery/fetch.ts'
-import { mayReferTo, type AddressPolicy } from '../discovery/address-policy.ts'
-import type { TorrentRecord } from './state/state-store.ts'
-import type { Candidate } from '../torrent/state/events.ts'
+import { type AddressPolicy, mayReferTo } from '../discovery/address-policy.ts'
 import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
+import { fetchWithLimits } from '../discovery/fetch.ts'
+import { hash } from '../storage/hashing/hash.ts'
+import type { Candidate } from '../torrent/state/events.ts'
+import type { TorrentRecord } from './state/state-store.ts'
 
 /**
  * For the agent's own copies of .torrent files. Metadata from peers can reach `METAINFO_LIMITS` by itself,
@@ -49,8 +49,8 @@ export type TorrentSource = {
 type Source = Extract<Command, { command: 'add' }>['source']
 
 /**
- * Resolves a source. `addressPolicy` returns the address policy for a user-supplied URL. Rejects if the source is
- * invalid or cannot be downloaded.
+ * Resolves a source. `addressPolicy` returns the address policy for a user-supplied URL. Rejects if the
+ * source is invalid or cannot be downloaded.
  */
 export async function findSource(
   source: Source,
@@ -67,7 +67,11 @@ export async function findSource(
   }
 }
 
-type FetchOptions = { readonly addressPolicy: AddressPolicy; readonly userAgent: string; readonly signal?: AbortSignal }
+type FetchOptions = {
+  readonly addressPolicy: AddressPolicy
+  readonly userAgent: string
+  readonly signal?: AbortSignal
+}
 
 /**
  * Downloads a .torrent file, or follows a redirect to a magnet link. Rejects if the download fails or the
@@ -83,7 +87,8 @@ async function fetchSource(url: string, { userAgent, ...options }: FetchOptions)
   })
   if (!response.ok && response.magnet !== undefined)
     return readLink(withAllowedPeers(response.magnet.link, response.magnet.address))
-  if (!response.ok) throw new CommandError('impossible', `cannot download the .torrent file: ${response.reason}`)
+  if (!response.ok)
+    throw new CommandError('impossible', `cannot download the .torrent file: ${response.reason}`)
   if (response.status !== 200)
     throw new CommandError('impossible', `cannot download the .torrent file: HTTP status ${response.status}`)
   return readTorrent(response.bytes)

@@ -84,7 +84,11 @@ test("requests a disconnected peer's blocks from another peer immediately", () =
 test('bans the sole sender of a corrupt piece and keeps none of its data', () => {
   const { world, join } = newWorld()
   const [corrupter, leecher] = [join({ have: ALL, corruptsBlock: () => true }), join()]
-  leecher.handleEvent({ kind: 'found', source: 'tracker', peers: [{ address: corrupter.address, port: 6881 }] })
+  leecher.handleEvent({
+    kind: 'found',
+    source: 'tracker',
+    peers: [{ address: corrupter.address, port: 6881 }],
+  })
   world.clock.advance(60_000)
   assert.equal(leecher.torrent.counts.banned, 1)
   assert.equal(leecher.torrent.havePieces, 0)

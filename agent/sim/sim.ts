@@ -47,7 +47,9 @@ function main(): number {
     const swarm = new Swarm({ ...SWARM, ...overrides, seed })
     const outcome = swarm.run()
     if (values.trace) for (const line of swarm.world.traceLines) print(line)
-    print(`seed ${seed}: ${formatOutcome(outcome)} (${((performance.now() - startedAt) / 1000).toFixed(1)} s)`)
+    print(
+      `seed ${seed}: ${formatOutcome(outcome)} (${((performance.now() - startedAt) / 1000).toFixed(1)} s)`,
+    )
     if (outcome.failures.length === 0) continue
     failed++
     for (const failure of outcome.failures) print(`FAILED  seed ${seed}: ${failure}`)
@@ -70,7 +72,9 @@ function main(): number {
 const formatOutcome = (o: Outcome): string =>
   [
     `${o.seconds === null ? 'not all finished' : `all finished after ${o.seconds} s`}`,
-    o.copies === null ? 'the seeder stayed' : `at least ${o.copies} copies of each piece when the seeder left`,
+    o.copies === null
+      ? 'the seeder stayed'
+      : `at least ${o.copies} copies of each piece when the seeder left`,
     `sent ${o.sentMedian.toFixed(2)} (median) to ${o.sentMax.toFixed(2)} copies`,
     `${(100 * o.wasted).toFixed(2)} % wasted`,
     `${o.crashes} crashes`,

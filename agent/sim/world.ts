@@ -4,8 +4,8 @@
 import { type Timer, VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import type { Candidate, TorrentEvent } from '../torrent/state/events.ts'
+import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import { Member, type MemberOptions } from './member.ts'
 
 /** A connection that delivers messages in order, after the latency of both ends. */
@@ -90,7 +90,16 @@ export class World {
     ] as const) {
       const { address, peerId } = link.other(end)
       const peer = link.numberAt(end)
-      end.handleEvent({ kind: 'connected', peer, address, port: 6881, incoming, peerId, fast: true, extended: true })
+      end.handleEvent({
+        kind: 'connected',
+        peer,
+        address,
+        port: 6881,
+        incoming,
+        peerId,
+        fast: true,
+        extended: true,
+      })
       const [maxRequests, metadataBytes] = [1000, 0]
       this.clock.after(end.options.latencyMs, () =>
         end.handleEvent({

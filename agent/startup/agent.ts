@@ -4,22 +4,22 @@
 import { dirname, resolve } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
-import { CommandHandler } from '../session/handlers.ts'
-import { Boundary } from '../storage/guard/boundary.ts'
-import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
-import { lockDataDir } from './data-dir-lock.ts'
-import { openControl } from './api.ts'
-import { openSharedServices } from './services.ts'
 import type { AgentConfig } from '../options.ts'
-import { AllowedPaths } from '../session/state/allowed-paths.ts'
-import { openPublishDir, publishFolder } from '../watchers/publish-dir.ts'
-import { agentStoppingError } from '../session/state/errors.ts'
-import { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
-import { reportAgentName, servicesOf } from '../session/tracker-api.ts'
+import { CommandHandler } from '../session/handlers.ts'
 import { DEFAULT_ADD_OPTIONS, Session } from '../session/session.ts'
 import type { TorrentSource } from '../session/sources.ts'
+import { AllowedPaths } from '../session/state/allowed-paths.ts'
+import { agentStoppingError } from '../session/state/errors.ts'
+import { reportAgentName, servicesOf } from '../session/tracker-api.ts'
+import { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
+import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
+import { Boundary } from '../storage/guard/boundary.ts'
+import { openPublishDir, publishFolder } from '../watchers/publish-dir.ts'
 import { watchFolder } from '../watchers/watch-dir.ts'
+import { openControl } from './api.ts'
+import { lockDataDir } from './data-dir-lock.ts'
+import { openSharedServices } from './services.ts'
 
 /**
  * The context for starting an agent. `isDefault` tells which options the user did not set, so that a fallback
@@ -86,7 +86,8 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
     await session.open()
     cleanups.push(() => session.stop())
     const services = servicesOf(context.services ?? [], shared.extraTrackers)
-    if (config.name !== null) cleanups.push(reportAgentName(shared, services, config.name, () => session.rows()))
+    if (config.name !== null)
+      cleanups.push(reportAgentName(shared, services, config.name, () => session.rows()))
 
     if (config.watchDir !== null) {
       const add = (found: TorrentSource): Promise<unknown> =>
@@ -107,7 +108,15 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
     })
     const commands = new CommandHandler({
       ...{ freeSpace, signal: stopping.signal },
-      ...{ context: shared, session, allowedPaths, downloadDir, name, version, services: context.services ?? [] },
+      ...{
+        context: shared,
+        session,
+        allowedPaths,
+        downloadDir,
+        name,
+        version,
+        services: context.services ?? [],
+      },
       hasCluster: (context.cluster ?? null) !== null,
       addressPolicy: (url) => newAddressPolicy([url]),
     })
@@ -127,7 +136,13 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
       totals: () => shared.peers.totals(),
       dht: () => shared.dht?.view() ?? null,
     })
-    return { control: control.address, offer: control.offer, listenPort: shared.peers.port, downloadDir, stop }
+    return {
+      control: control.address,
+      offer: control.offer,
+      listenPort: shared.peers.port,
+      downloadDir,
+      stop,
+    }
   } catch (error) {
     await stop()
     throw error

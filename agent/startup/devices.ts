@@ -4,8 +4,8 @@
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
-import { Devices, type StoredDevice } from '../api/auth/devices.ts'
 import { CommandError } from '../api/auth/command-error.ts'
+import { Devices, type StoredDevice } from '../api/auth/devices.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 
 const FILE = 'devices.json'

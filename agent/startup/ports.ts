@@ -15,8 +15,8 @@ export type Port = {
 }
 
 /**
- * Calls `open` with the port, or with 0 if a default port is taken. Rejects with `PortInUseError` if there is no
- * fallback.
+ * Calls `open` with the port, or with 0 if a default port is taken. Rejects with `PortInUseError` if there is
+ * no fallback.
  */
 export async function openPort<T>(
   { flag, port, isDefault }: Port,

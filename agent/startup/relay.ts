@@ -4,16 +4,16 @@
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
-import { encodeKey, decodeKey } from '@skep/wire/agent/agent-relay.ts'
-import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
+import { decodeKey, encodeKey } from '@skep/wire/agent/agent-relay.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
 import { newSecret, publicKeyOf } from '@skep/wire/crypto/noise.ts'
-import { openSigner } from './client-key.ts'
+import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { RelayClient } from '../api/relay-connection.ts'
 import type { RelaySessionOptions } from '../api/relayed-session.ts'
-import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { AgentConfig } from '../options.ts'
+import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import { openSigner } from './client-key.ts'
 
 export type OpenRelay = {
   /** The relay origin and the agent's public key, for pairing offers. */

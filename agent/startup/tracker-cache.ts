@@ -4,9 +4,9 @@
 
 import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
-import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
-import type { AnnounceTiers } from '../discovery/local/clusters.ts'
 import { hostPortOf } from '../discovery/address-policy.ts'
+import type { AnnounceTiers } from '../discovery/local/clusters.ts'
+import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 
 type Saved = {
   readonly names: Record<string, readonly string[]>

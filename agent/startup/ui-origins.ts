@@ -27,7 +27,8 @@ export function webUiOrigins({
   const local = outside.length === 0
   const all = local ? addresses : [...outside, ...names]
   const scheme = certificateNames === null ? 'http' : 'https'
-  const covered = certificateNames === null ? all : all.filter((one) => certificateCovers(certificateNames, one))
+  const covered =
+    certificateNames === null ? all : all.filter((one) => certificateCovers(certificateNames, one))
   return { origins: (covered.length > 0 ? covered : all).map((one) => `${scheme}://${one}:${port}`), local }
 }
 

@@ -4,10 +4,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { contentsOf } from '../sim/world.ts'
 import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
-import { step } from './step.ts'
 import { newTorrent, type Torrent } from './state/torrent.ts'
+import { step } from './step.ts'
 
-type End = { readonly torrent: Torrent; readonly closed: PeerNumber[]; handleEvent(event: TorrentEvent): void }
+type End = {
+  readonly torrent: Torrent
+  readonly closed: PeerNumber[]
+  handleEvent(event: TorrentEvent): void
+}
 
 /** Creates one side. Both sides share `clock`. */
 function newEnd(id: number, clock: { nowMs: number }): End {

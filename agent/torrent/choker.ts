@@ -2,9 +2,9 @@
 // fastest (when seeding, those that download fastest), plus one rotating optimistic unchoke. A free slot is
 // filled immediately instead of at the next round.
 
+import { suggestFirst } from './initial-seeding.ts'
 import type { Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
-import { suggestFirst } from './initial-seeding.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Interval between choking rounds. */

@@ -1,10 +1,10 @@
 // Once per second, measures each peer's transfer rates, adapts its request pipeline depth and times out its
 // requests.
 
-import { BLOCK_BYTES } from './state/partial-piece.ts'
-import type { Effects } from './state/events.ts'
-import type { Peer } from './state/peer.ts'
 import { releaseRequests } from './picking/requests.ts'
+import type { Effects } from './state/events.ts'
+import { BLOCK_BYTES } from './state/partial-piece.ts'
+import type { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Measurement interval. */
@@ -37,7 +37,10 @@ export function measurePeers(t: Torrent, effects: Effects): void {
   t.measuredMs = t.nowMs
   let rates = 1
   for (const peer of t.peers.values()) rates += peer.downRate
-  const seconds = Math.min(DEPTH_SECONDS, (MAX_BUFFER_SHARE * t.inFlight.capacityBlocks * BLOCK_BYTES) / rates)
+  const seconds = Math.min(
+    DEPTH_SECONDS,
+    (MAX_BUFFER_SHARE * t.inFlight.capacityBlocks * BLOCK_BYTES) / rates,
+  )
   for (const peer of t.peers.values()) {
     const down = ((peer.downBytes - peer.lastDownBytes) * 1000) / ms
     const up = ((peer.upBytes - peer.lastUpBytes) * 1000) / ms

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { decodePex, encodePex } from '@skep/wire/bittorrent/extensions.ts'
 import { contentsOf } from '../sim/world.ts'
 import type { Effects } from './state/events.ts'
-import { step } from './step.ts'
 import { newTorrent } from './state/torrent.ts'
+import { step } from './step.ts'
 
 test('omits link-local addresses with a zone ID from PEX messages', () => {
   const sent: Uint8Array[] = []

@@ -6,8 +6,8 @@ import { dial } from './admission.ts'
 import { chargeFloodCost } from './smart-ban.ts'
 import type { Candidate, Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
-import type { Torrent } from './state/torrent.ts'
 import { mayUse } from './state/private-sources.ts'
+import type { Torrent } from './state/torrent.ts'
 
 /** Minimum interval between messages to a peer (BEP 11). */
 const SEND_INTERVAL_MS = 60_000

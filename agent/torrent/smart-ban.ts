@@ -5,9 +5,9 @@
 // hashes identifies the peers that sent corrupt blocks (smart ban).
 
 import { dropPeer } from './admission.ts'
-import type { PartialPiece } from './state/partial-piece.ts'
-import type { Effects, PeerNumber } from './state/events.ts'
 import { removePeerPiece } from './picking/interest.ts'
+import type { Effects, PeerNumber } from './state/events.ts'
+import type { PartialPiece } from './state/partial-piece.ts'
 import type { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 

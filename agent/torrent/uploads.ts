@@ -1,11 +1,11 @@
 // Validates peers' block requests and queues them for upload. An invalid request gets the peer banned. A
 // request is rejected if the peer is choked, its queue is full or we lack the piece.
 
-import { hasBit } from './state/bitfield.ts'
+import { recordUpload } from './initial-seeding.ts'
 import { ban, chargeFloodCost } from './smart-ban.ts'
+import { hasBit } from './state/bitfield.ts'
 import type { Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
-import { recordUpload } from './initial-seeding.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Maximum number of queued requests per peer, advertised as `reqq` (BEP 10). */

@@ -8,10 +8,10 @@ import { join, sep } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
-import { makeFolder } from '../storage/fs/state-files.ts'
-import type { Origin, TorrentRecord } from '../session/state/state-store.ts'
 import { findFiles, isHidden } from '../create/files.ts'
 import type { AgentConfig } from '../options.ts'
+import type { Origin, TorrentRecord } from '../session/state/state-store.ts'
+import { makeFolder } from '../storage/fs/state-files.ts'
 
 /**
  * Minimum interval between scans, in milliseconds. An entry that is the same in two consecutive scans counts
@@ -63,7 +63,11 @@ type ScannedEntry = {
 export async function openPublishDir(path: string, config: AgentConfig): Promise<string> {
   await makeFolder(path)
   const folder = await realpath(path)
-  const reservedDirs = { 'data-dir': config.dataDir, 'download-dir': config.downloadDir, 'watch-dir': config.watchDir }
+  const reservedDirs = {
+    'data-dir': config.dataDir,
+    'download-dir': config.downloadDir,
+    'watch-dir': config.watchDir,
+  }
   for (const [flag, other] of Object.entries(reservedDirs))
     if (other !== null && isWithin(await realpath(other), folder))
       throw new UsageError(
@@ -142,7 +146,10 @@ async function removeStale(options: PublishOptions, seen: ReadonlyMap<string, Sc
 async function publishIfStable(options: PublishOptions, path: string, entry: ScannedEntry): Promise<void> {
   const { look: fingerprint, scans } = entry
   if (entry.isHandled || scans % RETRY_AFTER_SCANS !== 1) return
-  if (options.torrents().some((torrent) => pathsOf(torrent).some((torrentPath) => isWithin(torrentPath, path)))) return
+  if (
+    options.torrents().some((torrent) => pathsOf(torrent).some((torrentPath) => isWithin(torrentPath, path)))
+  )
+    return
   try {
     if (fingerprint instanceof Error) throw fingerprint
     options.log.info(

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { splitLinks } from '@skep/wire/bittorrent/source-list.ts'
-import { makeFolder } from '../storage/fs/state-files.ts'
 import { readLink, readTorrent, type TorrentSource } from '../session/sources.ts'
+import { makeFolder } from '../storage/fs/state-files.ts'
 
 /** Polling interval in milliseconds. Polling also works on file systems without change notifications. */
 const POLL_INTERVAL_MS = 1000

@@ -4,8 +4,8 @@
 import type { Agent, IncomingMessage } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { open, reasonOf, retryAfter } from '../discovery/fetch.ts'
 import type { AddressPolicy } from '../discovery/address-policy.ts'
+import { open, reasonOf, retryAfter } from '../discovery/fetch.ts'
 import type { RateLimiter } from '../peer/rate-limit.ts'
 import { type FileRange, urlOf } from './ranges.ts'
 

@@ -13,11 +13,11 @@ import { setTimeout } from 'node:timers/promises'
 import { Random } from '@skep/testing/sim/random.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
-import { Disk } from '../storage/io/disk.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { openPeerManager } from '../engine/peer-manager.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import { hash } from '../storage/hashing/hash.ts'
+import { Disk } from '../storage/io/disk.ts'
 
 const PIECE_BYTES = 64 * 1024
 const PATHS = [['one & only'], ['sub', 'zwölf.bin'], ['last']]
@@ -153,7 +153,10 @@ test('does not contact a loopback URL that comes from the torrent', async (t) =>
 
 /** Waits until the torrent has `count` pieces and no request is outstanding. */
 async function settled({ torrent }: TorrentRun, count: number): Promise<void> {
-  while (torrent.havePieces < count || [...torrent.peers.values()].some(({ outstanding: requestCount }) => requestCount > 0))
+  while (
+    torrent.havePieces < count ||
+    [...torrent.peers.values()].some(({ outstanding: requestCount }) => requestCount > 0)
+  )
     await setTimeout(5)
   assert.equal(torrent.havePieces, count)
 }

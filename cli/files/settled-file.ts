@@ -19,7 +19,12 @@ const READ_TIMEOUT_MS = 10_000
 const CHUNK_BYTES = 1024 * 1024
 
 export type ReadText =
-  | { readonly kind: 'text'; readonly text: string; readonly stamp: string; readonly ownership: FileOwnership }
+  | {
+      readonly kind: 'text'
+      readonly text: string
+      readonly stamp: string
+      readonly ownership: FileOwnership
+    }
   /** The file has not changed since the given stamp. */
   | { readonly kind: 'unchanged' }
   /** An error. `isTransient` is true if it may be transient. */
@@ -37,7 +42,11 @@ let hung = 0
  */
 export const hungReads = (): number => hung
 
-const errorResult = (text: string, isTransient = false): ReadText => ({ kind: 'error', error: text, isTransient })
+const errorResult = (text: string, isTransient = false): ReadText => ({
+  kind: 'error',
+  error: text,
+  isTransient,
+})
 
 export class SettledFile {
   private readonly path: string
@@ -51,8 +60,8 @@ export class SettledFile {
   }
 
   /**
-   * Returns the contents once the file has settled, or `unchanged` if its stamp still equals `lastStamp`. Never
-   * rejects.
+   * Returns the contents once the file has settled, or `unchanged` if its stamp still equals `lastStamp`.
+   * Never rejects.
    */
   text(signal: AbortSignal, lastStamp = ''): Promise<ReadText> {
     return this.catchErrors(signal, async () => {
@@ -176,8 +185,8 @@ type Read = {
 }
 
 /**
- * Reads until EOF, because some special files report size 0 and never end. `isComplete` is true if the file did
- * not change meanwhile.
+ * Reads until EOF, because some special files report size 0 and never end. `isComplete` is true if the file
+ * did not change meanwhile.
  */
 async function readFileOnce(path: string, maxBytes: number): Promise<Read> {
   // O_NONBLOCK avoids blocking on a FIFO that has replaced the file since the stat.
@@ -199,7 +208,8 @@ async function bytesOf(file: FileHandle, maxBytes: number): Promise<string> {
     const { bytesRead } = await file.read(chunk, 0, chunk.length)
     if (bytesRead === 0) return Buffer.concat(chunks).toString()
     bytes += bytesRead
-    if (bytes > maxBytes) throw new UnsupportedFileError(`the file is larger than the limit of ${maxBytes} bytes`)
+    if (bytes > maxBytes)
+      throw new UnsupportedFileError(`the file is larger than the limit of ${maxBytes} bytes`)
     chunks.push(chunk.subarray(0, bytesRead))
   }
 }

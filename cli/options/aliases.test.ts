@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addFlagAliases, flagWarnings, withCurrentCommand } from './aliases.ts'
 import { newCommand } from '../command.ts'
+import { addFlagAliases, flagWarnings, withCurrentCommand } from './aliases.ts'
 import { addFlags, configOf } from './flags.ts'
 import { mergeLayers } from './layers.ts'
 import type { OptionTable } from './options.ts'
@@ -13,7 +13,13 @@ type Config = { readonly color: 'red' | 'green'; readonly verbose: boolean }
 
 const TABLE: OptionTable<Config> = {
   options: {
-    color: { flag: 'color', group: 'all', type: choice('red', 'green'), default: 'red', description: 'Color.' },
+    color: {
+      flag: 'color',
+      group: 'all',
+      type: choice('red', 'green'),
+      default: 'red',
+      description: 'Color.',
+    },
     verbose: { flag: 'verbose', group: 'all', type: SWITCH, default: true, description: 'Log more.' },
   },
   groups: { all: 'All' },

@@ -43,6 +43,8 @@ export const ALIASES = {
     },
   },
   ctl: { commands: { tickets: 'passkeys' }, options: { stay: 'standby' } },
+  announce: { options: { patience: 'timeout' } },
+  bridge: { options: { 'rate-most': 'max-rate' } },
   publish: { options: { ticket: 'passkey' } },
   agent: { options: { 'with-tickets': 'with-passkeys' } },
 } as const satisfies Record<string, Aliases>

@@ -50,23 +50,48 @@ export function completion<C>(shell: string, program: Program<C>): string {
 const subcommandEntries = <C>({ subcommands }: Program<C>): [string, readonly string[]][] =>
   Object.entries({ ...subcommands, completion: SHELLS })
 
-const extraFlagEntries = <C>({ extraFlags: extraFlagCases }: Program<C>): [string, readonly ExtraFlag[]][] => Object.entries(extraFlagCases ?? {})
+const extraFlagEntries = <C>({ extraFlags: extraFlagCases }: Program<C>): [string, readonly ExtraFlag[]][] =>
+  Object.entries(extraFlagCases ?? {})
 
 /** Returns the subcommands, separated by spaces. An empty result means that files are completed. */
 const subcommandsOf = (words: readonly string[]): string =>
   words.filter((word) => !word.startsWith('-')).join(' ')
 
-type Row = { flag: string; description: string; choices: readonly string[]; path: boolean; valueOptional: boolean }
+type Row = {
+  flag: string
+  description: string
+  choices: readonly string[]
+  path: boolean
+  valueOptional: boolean
+}
 
 /** Returns the flag, description and value kind of every option. */
 const rows = <C>({ table }: Program<C>): Row[] => [
   ...keysOf(table).map((key) => {
     const { flag, type, description } = optionOf(table, key)
     const summary = `${description} ${type.limits}; default ${defaultText(table, key)}`
-    return { flag, description: summary, choices: type.choices ?? [], path: type.path === true, valueOptional: type.valueOptional === true }
+    return {
+      flag,
+      description: summary,
+      choices: type.choices ?? [],
+      path: type.path === true,
+      valueOptional: type.valueOptional === true,
+    }
   }),
-  { flag: 'config', description: 'read options from a YAML or JSON file', choices: [], path: true, valueOptional: false },
-  { flag: 'print-config', description: 'print all options and exit', choices: [], path: false, valueOptional: true },
+  {
+    flag: 'config',
+    description: 'read options from a YAML or JSON file',
+    choices: [],
+    path: true,
+    valueOptional: false,
+  },
+  {
+    flag: 'print-config',
+    description: 'print all options and exit',
+    choices: [],
+    path: false,
+    valueOptional: true,
+  },
   { flag: 'help', description: 'show the help', choices: [], path: false, valueOptional: true },
 ]
 

@@ -2,9 +2,9 @@
 // them.
 
 import { readFileSync } from 'node:fs'
-import { addFlagAliases, flagWarnings } from './aliases.ts'
 import { addHelpAll, type Command, Flag, UsageError } from '../command.ts'
 import { describeFileError } from '../errors.ts'
+import { addFlagAliases, flagWarnings } from './aliases.ts'
 import { CONFIG_FILE_BYTES, type MergedConfig, mergeLayers, type NamedText, type Sources } from './layers.ts'
 import { defaultText, printConfig } from './manual.ts'
 import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
@@ -81,8 +81,11 @@ export function configOf<C>(
     (command.getOptionValue('config') as string | undefined) ?? environment[variableOf(table, 'config')]
   const file =
     path === undefined || path === '' ? null : { path, text: readConfigFile(path, `--config ${path}`) }
-  const withOverrides = (overrides: NamedText | null): MergedConfig<C> => mergeLayers(table, { flags, environment, file, overrides })
-  const { config, sources, warnings } = unwrapOrThrow(withOverrides(overridesOf(unwrapOrThrow(withOverrides(null)).config)))
+  const withOverrides = (overrides: NamedText | null): MergedConfig<C> =>
+    mergeLayers(table, { flags, environment, file, overrides })
+  const { config, sources, warnings } = unwrapOrThrow(
+    withOverrides(overridesOf(unwrapOrThrow(withOverrides(null)).config)),
+  )
   const wanted = command.getOptionValue('printConfig') === true
   return {
     config,
@@ -106,7 +109,8 @@ const attributeOf = (flag: string): string =>
 export function readConfigFile(path: string, name = path): string {
   try {
     const text = readFileSync(path, 'utf8')
-    if (text.length > CONFIG_FILE_BYTES) throw new Error(`the file is larger than the limit of ${CONFIG_FILE_BYTES} bytes`)
+    if (text.length > CONFIG_FILE_BYTES)
+      throw new Error(`the file is larger than the limit of ${CONFIG_FILE_BYTES} bytes`)
     return text
   } catch (cause) {
     throw new UsageError(`${name}: ${describeFileError(cause)}`, { cause })

@@ -4,8 +4,8 @@
 
 import * as v from 'valibot'
 import { parse } from 'yaml'
-import { currentName, deprecation, removalWarning } from './aliases.ts'
 import { suggestion } from '../suggest.ts'
+import { currentName, deprecation, removalWarning } from './aliases.ts'
 import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
 
 export type Source = 'page' | 'flag' | 'environment' | 'file' | 'default'

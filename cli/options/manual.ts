@@ -68,7 +68,13 @@ export function printConfig<C>(
 export function manualTables<C>(table: OptionTable<C>): string[] {
   const lines: string[] = []
   for (const [group, title] of Object.entries(table.groups)) {
-    lines.push('', `## ${title}`, '', '| Option | Value | Default | Description |', '| --- | --- | --- | --- |')
+    lines.push(
+      '',
+      `## ${title}`,
+      '',
+      '| Option | Value | Default | Description |',
+      '| --- | --- | --- | --- |',
+    )
     for (const key of keysOf(table)) {
       const { flag, type, description, group: optionGroup } = optionOf(table, key)
       const limits = type.limits.replaceAll('|', '\\|')

@@ -153,7 +153,9 @@ test('issued certificates have the requested names, issuer and validity', () => 
   assert.ok(cert.checkIssued(new X509Certificate(ca.pair.cert)) && !cert.ca)
   assert.ok(cert.verify(new X509Certificate(ca.pair.cert).publicKey))
   // RFC 5280, section 4.1.2.5: the time encoding changes in 2050.
-  const long = new X509Certificate(ca.issue({ names: ['x'], days: 10, notBeforeMs: Date.UTC(2049, 11, 30) }).cert)
+  const long = new X509Certificate(
+    ca.issue({ names: ['x'], days: 10, notBeforeMs: Date.UTC(2049, 11, 30) }).cert,
+  )
   assert.deepEqual([long.validFrom, long.validTo], ['Dec 30 00:00:00 2049 GMT', 'Jan  9 00:00:00 2050 GMT'])
   assert.throws(() => new CertificateAuthority(one), /not a P-256 CA certificate/)
 })

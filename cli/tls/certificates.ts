@@ -73,7 +73,8 @@ export async function openCertificate(
     const stamps: string[] = []
     for (const { path, file } of all) {
       const read = await (settled ? file.text(signal) : file.readNow(signal))
-      if (read.kind === 'error') throw new CertificateError(`TLS file ${path}: ${read.error}`, read.isTransient)
+      if (read.kind === 'error')
+        throw new CertificateError(`TLS file ${path}: ${read.error}`, read.isTransient)
       if (read.kind !== 'text') throw new CertificateError('shutting down', true)
       texts.push(read.text)
       stamps.push(read.stamp)

@@ -11,7 +11,11 @@ import { pinnedAgent } from './pinned-agent.ts'
 test('accepts the pinned certificate despite wrong name and expiry, and sends nothing to another from the same CA', async (t) => {
   const authority = createCertificateAuthority('test', 2)
   const year = 365 * 86_400_000
-  const pinnedCertificates = authority.issue({ names: ['elsewhere.example'], days: 1, notBeforeMs: Date.now() - year })
+  const pinnedCertificates = authority.issue({
+    names: ['elsewhere.example'],
+    days: 1,
+    notBeforeMs: Date.now() - year,
+  })
   const other = authority.issue({ names: ['127.0.0.1'], days: 1 })
   let requestCount = 0
   const serve = async (pair: KeyPair): Promise<number> => {

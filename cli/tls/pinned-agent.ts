@@ -7,8 +7,8 @@ import type { Duplex } from 'node:stream'
 import { connect, type TLSSocket } from 'node:tls'
 
 /**
- * `pinnedCertificates` returns the pinned PEM certificates and is called for each connection. Only the first certificate
- * of a chain counts.
+ * `pinnedCertificates` returns the pinned PEM certificates and is called for each connection. Only the first
+ * certificate of a chain counts.
  */
 export const pinnedAgent = (pinnedCertificates: () => readonly string[], options: AgentOptions): Agent =>
   new PinnedAgent(pinnedCertificates, options)
@@ -44,7 +44,8 @@ class PinnedAgent extends Agent {
       if (presented !== undefined && this.pinnedCertificates().some((pem) => isSame(pem, presented))) {
         socket.off('error', failed)
         done?.(null, socket)
-      } else socket.destroy(new Error(`the certificate of ${host}:${port} does not match the pinned certificate`))
+      } else
+        socket.destroy(new Error(`the certificate of ${host}:${port} does not match the pinned certificate`))
     })
     return undefined
   }

@@ -2,9 +2,9 @@
 
 import { readFile } from 'node:fs/promises'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
-import { certificatesOf } from './certificates.ts'
 import { UsageError } from '../command.ts'
 import { describeFileError } from '../errors.ts'
+import { certificatesOf } from './certificates.ts'
 
 /**
  * Trusts the certificates in the PEM file given by `--ca`. Does nothing if `path` is null. Rejects with

@@ -5,7 +5,9 @@
 import { randomBytes, randomInt } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
 import { InvalidArgumentError, newCommand, UsageError } from '@skep/cli/command.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
+import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { counted, rounded } from '@skep/wire/format.ts'
 import { type Announce, type AnnounceResult, announceHttp, openUdp, type UdpAnnouncer } from './client.ts'
 
@@ -21,8 +23,8 @@ const PEER_MISSING = 'the tracker responds, but does not return the peer that wa
 type UrlResult = { url: string; ms: number; intervalSeconds: number; seeders: number; leechers: number }
 type Failed = { url: string; reason: string }
 export type Outcome =
-  | { kind: 'responded'; told: readonly UrlResult[] }
-  | { kind: 'failed'; url: string; reason: string; failed: readonly Failed[]; told: readonly UrlResult[] }
+  | { kind: 'responded'; results: readonly UrlResult[] }
+  | { kind: 'failed'; url: string; reason: string; failed: readonly Failed[]; results: readonly UrlResult[] }
 type Endpoint = {
   readonly url: string
   /** Address family, 4 or 6. UDP responses list only peers of the requester's family. */
@@ -39,10 +41,11 @@ export async function announceCommand(args: string[]): Promise<number> {
       '<url...>',
       'Announce URL: udp://host:port, http://host:port/announce or https://host/announce.',
     )
-    .option('--patience <seconds>', 'Time allowed for each URL to pass the check.', parseTimeout, 15)
+    .option('--timeout <seconds>', 'Time allowed for each URL to pass the check.', parseTimeout, 15)
     .option('--json', 'Print JSON instead of text.')
-  command.parse(args, { from: 'user' })
-  const { patience, json } = command.opts<{ patience: number; json?: true }>()
+  addFlagAliases(command, ALIASES.announce).parse(args, { from: 'user' })
+  for (const warning of flagWarnings(command)) printErrorLines(warning)
+  const { timeout, json } = command.opts<{ timeout: number; json?: true }>()
   const urls = command.args
   const usageError =
     urls.length > MAX_URLS
@@ -50,25 +53,25 @@ export async function announceCommand(args: string[]): Promise<number> {
       : urls.map(validateUrl).find((f) => f !== '')
   if (usageError) throw new UsageError(usageError)
   const print = (line: string): void => void (json || process.stdout.write(`${line}\n`))
-  const outcome = await announceTo(urls, patience * 1000, Number.POSITIVE_INFINITY, print)
+  const outcome = await announceTo(urls, timeout * 1000, Number.POSITIVE_INFINITY, print)
   if (json) process.stdout.write(`${JSON.stringify(outcome)}\n`)
   return outcome.kind === 'responded' ? OK : FAILURE
 }
 
 /**
  * Announces one peer per address family, then a second peer at each URL, and finally removes them all. A URL
- * fails after the timeout `patienceMs`, or after `looks` responses without the first peer. `print` receives
+ * fails after `timeoutMs`, or after `maxAttempts` responses without the first peer. `print` receives
  * one line per URL as results arrive.
  */
 export async function announceTo(
   urls: readonly string[],
   timeoutMs: number,
-  looks = Number.POSITIVE_INFINITY,
+  maxAttempts = Number.POSITIVE_INFINITY,
   print: (line: string) => void = () => {},
 ): Promise<Outcome> {
   const infoHash = randomBytes(20)
   const first = peer(infoHash)
-  const told: UrlResult[] = []
+  const results: UrlResult[] = []
   const failed: Failed[] = []
   const opened: UdpAnnouncer[] = []
   const fails = (url: string, reason: string): void => {
@@ -93,15 +96,17 @@ export async function announceTo(
     for (const { url, request } of endpoints) {
       if (failed.some((one) => one.url === url)) continue
       const second = peer(infoHash)
-      const seen = await untilSeen(request, second, first.port, { timeoutMs, looks })
+      const seen = await untilSeen(request, second, first.port, { timeoutMs, maxAttempts })
       if (seen.kind === 'failed') fails(url, seen.reason)
       else {
-        told.push({ url, ...seen.told })
-        print(formatResult({ url, ...seen.told }))
+        results.push({ url, ...seen.results })
+        print(formatResult({ url, ...seen.results }))
       }
       await request({ ...second, event: 'stopped' }, Math.min(timeoutMs, STOP_TIMEOUT_MS))
     }
-    return failed.length === 0 ? { kind: 'responded', told } : { kind: 'failed', ...failed[0]!, failed, told }
+    return failed.length === 0
+      ? { kind: 'responded', results }
+      : { kind: 'failed', ...failed[0]!, failed, results }
   } finally {
     for (const { request } of firstPeerEndpoints.values())
       await request({ ...first, event: 'stopped' }, Math.min(timeoutMs, STOP_TIMEOUT_MS))
@@ -109,15 +114,15 @@ export async function announceTo(
   }
 }
 
-type Seen = { kind: 'seen'; told: Omit<UrlResult, 'url'> } | { kind: 'failed'; reason: string }
+type Seen = { kind: 'seen'; results: Omit<UrlResult, 'url'> } | { kind: 'failed'; reason: string }
 
-type Bounds = { readonly timeoutMs: number; readonly looks: number }
+type Bounds = { readonly timeoutMs: number; readonly maxAttempts: number }
 
 async function untilSeen(
   ask: Endpoint['request'],
   who: Announce,
   port: number,
-  { timeoutMs, looks }: Bounds,
+  { timeoutMs, maxAttempts }: Bounds,
 ): Promise<Seen> {
   const end = performance.now() + timeoutMs
   for (let attempt = 0; ; attempt++) {
@@ -127,9 +132,10 @@ async function untilSeen(
     if (response.kind !== 'response') return { kind: 'failed', reason: response.reason }
     if (response.ports.includes(port)) {
       const { intervalSeconds, seeders, leechers } = response
-      return { kind: 'seen', told: { ms: performance.now() - from, intervalSeconds, seeders, leechers } }
+      return { kind: 'seen', results: { ms: performance.now() - from, intervalSeconds, seeders, leechers } }
     }
-    if (performance.now() >= end || attempt + 1 >= looks) return { kind: 'failed', reason: PEER_MISSING }
+    if (performance.now() >= end || attempt + 1 >= maxAttempts)
+      return { kind: 'failed', reason: PEER_MISSING }
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
   }
 }

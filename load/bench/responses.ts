@@ -1,7 +1,6 @@
-// `npm run bench -- responses PEERS ANSWERS`: what is ours of a join and of an answer, without socket, log or
-// thread: datagrams in memory, the packet code, `apply`. It does the same each time, so that callgrind can
-// count its instructions and cache misses (docs/performance/benchmarks.md). It does not represent a whole
-// tracker.
+// `npm run bench -- responses PEERS RESPONSES` measures the CPU time of a join and of a response without
+// sockets, log or threads: only the packet handler and `apply`. It is deterministic, so that callgrind can
+// count its instructions and cache misses (docs/performance/benchmarks.md).
 
 import { ANNOUNCE, EVENT_STARTED, swap } from '@skep/tracker/frontend/udp/protocol/constants.ts'
 import { PacketHandler } from '@skep/tracker/frontend/udp/protocol/packet.ts'

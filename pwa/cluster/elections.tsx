@@ -27,7 +27,10 @@ export function Elections() {
   const at = to - (cursorOffset / STEPS) * (to - from)
   const clock = (ms: number): string => new Date(ms).toLocaleTimeString(language.value)
   const termAtCursor = leaderTermAt(terms, at)
-  const description = termAtCursor === null ? t.noLeaderAt(clock(at)) : t.leaderAt(termAtCursor.leader, termAtCursor.term, clock(at))
+  const description =
+    termAtCursor === null
+      ? t.noLeaderAt(clock(at))
+      : t.leaderAt(termAtCursor.leader, termAtCursor.term, clock(at))
   return (
     <section class="elections" aria-labelledby="elections">
       <h2 id="elections">{t.elections}</h2>
@@ -53,7 +56,9 @@ export function Elections() {
           .map(({ leader, from: electedAt, gapMs }) => (
             <li key={electedAt}>
               <time dateTime={new Date(electedAt).toISOString()}>{clock(electedAt)}</time>{' '}
-              {gapMs === null ? t.becameLeader(leader) : t.electedAfter(leader, `${number(gapMs / 1000, 1)} s`)}
+              {gapMs === null
+                ? t.becameLeader(leader)
+                : t.electedAfter(leader, `${number(gapMs / 1000, 1)} s`)}
             </li>
           ))}
       </ol>

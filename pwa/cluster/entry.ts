@@ -2,8 +2,8 @@
 // token that is stored in the browser.
 
 import { routeOf } from '../model/route.ts'
-import { read, write } from '../storage/indexed-db.ts'
 import { paired, route } from '../state/store.ts'
+import { read, write } from '../storage/indexed-db.ts'
 
 /** Updates the route. Any route outside the cluster screens falls back to the replica list. */
 const updateRoute = (): void => {

@@ -1,7 +1,7 @@
 // Shows the cluster's safety invariants, each with an icon and text for whether it was observed to hold.
 
-import { INVARIANTS } from '../model/invariants.ts'
 import { Icon } from '../components/icon.tsx'
+import { INVARIANTS } from '../model/invariants.ts'
 import { clusterMessages } from './state/language.ts'
 import { invariants } from './state/watch.ts'
 

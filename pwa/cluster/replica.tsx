@@ -1,15 +1,15 @@
 // The screen for one replica: its configuration and actions, including fault injection.
 
 import { useRef, useState } from 'preact/hooks'
+import { Icon } from '../components/icon.tsx'
 import type { Instance } from '../model/cluster.ts'
 import { bytes, duration } from '../model/format.ts'
-import { Icon } from '../components/icon.tsx'
 import { language, messages } from '../state/preferences.ts'
-import { call, reportOutcome } from './state/api.ts'
-import { InjectFault } from './inject-fault.tsx'
-import { clusterMessages, number } from './state/language.ts'
-import { Setup } from './setup.tsx'
 import { ConfirmButton } from './confirm-button.tsx'
+import { InjectFault } from './inject-fault.tsx'
+import { Setup } from './setup.tsx'
+import { call, reportOutcome } from './state/api.ts'
+import { clusterMessages, number } from './state/language.ts'
 import { instances } from './state/watch.ts'
 
 export function Replica({ name }: { name: string }) {
@@ -60,7 +60,9 @@ export function Replica({ name }: { name: string }) {
             {instance?.role === 'leader' && instances.value.length > 1 ? (
               <button
                 type="button"
-                onClick={() => reportOutcome(call('TransferLeadership', {}, name), t.leadershipTransferred(name))}
+                onClick={() =>
+                  reportOutcome(call('TransferLeadership', {}, name), t.leadershipTransferred(name))
+                }
               >
                 <Icon name="share" /> {t.transferLeadership}
               </button>

@@ -1,20 +1,20 @@
 // The live cluster screen: replicas, the leader and recent events. It loads lazily.
 
 import { useEffect } from 'preact/hooks'
+import { Icon } from '../components/icon.tsx'
+import { Lazy } from '../components/lazy.tsx'
 import type { Instance } from '../model/cluster.ts'
 import { bytes } from '../model/format.ts'
 import { fragmentOf } from '../model/route.ts'
-import { Icon } from '../components/icon.tsx'
-import { Lazy } from '../components/lazy.tsx'
 import { language, messages } from '../state/preferences.ts'
 import { route } from '../state/store.ts'
 import { Elections } from './elections.tsx'
-import { clusterMessages, number } from './state/language.ts'
 import { Invariants } from './invariants.tsx'
 import { Replica } from './replica.tsx'
+import { clusterMessages, number } from './state/language.ts'
+import { instances, pollError, watch } from './state/watch.ts'
 import { Swarm } from './swarm.tsx'
 import { Swarms } from './swarms.tsx'
-import { instances, pollError, watch } from './state/watch.ts'
 import '../styles/screens.css'
 import './cluster.css'
 
@@ -24,7 +24,11 @@ export function Cluster() {
   const at = route.value
   if (at.screen !== 'cluster') return null
   if (at.selected !== '')
-    return at.part === 'swarms' ? <Swarm infoHash={at.selected} /> : <Replica key={at.selected} name={at.selected} />
+    return at.part === 'swarms' ? (
+      <Swarm infoHash={at.selected} />
+    ) : (
+      <Replica key={at.selected} name={at.selected} />
+    )
   return (
     <section class="cluster" aria-labelledby="title">
       <h1 id="title">{messages.value.cluster}</h1>
@@ -97,7 +101,10 @@ function ReplicaCard({ one }: { one: Instance }) {
         <span class="role">{t.roles[role]}</span>
       </h2>
       <dl>
-        <Stat name={t.responses} value={status && t.perSecond(number(status.load?.responsesPerSecond ?? 0))} />
+        <Stat
+          name={t.responses}
+          value={status && t.perSecond(number(status.load?.responsesPerSecond ?? 0))}
+        />
         <Stat
           name={t.lastHeartbeat}
           value={lastContactSeconds === null ? null : t.ago(`${number(lastContactSeconds, 1)} s`)}

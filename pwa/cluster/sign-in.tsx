@@ -4,8 +4,8 @@ import { useState } from 'preact/hooks'
 import { messages } from '../state/preferences.ts'
 import { paired } from '../state/store.ts'
 import { enterCluster } from './entry.ts'
-import { clusterMessages } from './state/language.ts'
 import { Cluster } from './screen.tsx'
+import { clusterMessages } from './state/language.ts'
 import { tokenRejected } from './state/watch.ts'
 
 export function ClusterSignIn() {

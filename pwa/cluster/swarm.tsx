@@ -1,8 +1,8 @@
 // The screen for one swarm: a live, paginated list of its peers and their progress.
 
 import { useEffect, useState } from 'preact/hooks'
-import { bytes } from '../model/format.ts'
 import { Icon } from '../components/icon.tsx'
+import { bytes } from '../model/format.ts'
 import { language, messages } from '../state/preferences.ts'
 import { type SwarmPeer, type WatchedSwarm, watchSwarm } from './state/api.ts'
 import { clusterMessages, number } from './state/language.ts'
@@ -13,7 +13,11 @@ const PAGE_SIZE = 50
 const RECONNECT_MS = 2000
 
 type Listed = WatchedSwarm['swarms'][number]
-type SwarmPage = { readonly swarm: Listed | null; readonly peers: readonly SwarmPeer[]; readonly total: number }
+type SwarmPage = {
+  readonly swarm: Listed | null
+  readonly peers: readonly SwarmPeer[]
+  readonly total: number
+}
 
 export function Swarm({ infoHash }: { infoHash: string }) {
   const t = clusterMessages.value

@@ -1,9 +1,9 @@
 // A paginated list of the cluster's swarms, sorted and filtered by the server.
 
 import { useEffect, useState } from 'preact/hooks'
+import { Icon } from '../components/icon.tsx'
 import { bytes } from '../model/format.ts'
 import { fragmentOf } from '../model/route.ts'
-import { Icon } from '../components/icon.tsx'
 import { language, messages } from '../state/preferences.ts'
 import { type ListedSwarms, listSwarms } from './state/api.ts'
 import { clusterMessages, number } from './state/language.ts'
@@ -76,7 +76,13 @@ export function Swarms() {
 }
 
 /** Previous and next buttons. A null handler disables its button. */
-export function Pager({ onPrevious, onNext }: { onPrevious: (() => void) | null; onNext: (() => void) | null }) {
+export function Pager({
+  onPrevious,
+  onNext,
+}: {
+  onPrevious: (() => void) | null
+  onNext: (() => void) | null
+}) {
   const t = clusterMessages.value
   return (
     <div class="actions">
@@ -124,7 +130,10 @@ function Page({ found, filtered }: { found: ListedSwarms; filtered: boolean }) {
       <ul class="rows" aria-label={t.swarms}>
         {found.swarms.map(({ infoHash, seeders, leechers, completed, publication }) => (
           <li key={infoHash}>
-            <a class="name" href={fragmentOf({ screen: 'cluster', part: 'swarms', selected: hexOf(infoHash) })}>
+            <a
+              class="name"
+              href={fragmentOf({ screen: 'cluster', part: 'swarms', selected: hexOf(infoHash) })}
+            >
               <bdi>{publication?.name ?? hexOf(infoHash)}</bdi>
             </a>
             <span class="details">

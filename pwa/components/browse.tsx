@@ -2,8 +2,8 @@
 
 import type { Folder } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { send } from '../state/outbox.ts'
 import { bytes } from '../model/format.ts'
+import { send } from '../state/outbox.ts'
 import { language } from '../state/preferences.ts'
 import { Icon } from './icon.tsx'
 
@@ -47,7 +47,8 @@ export function Browse({ description, name, files, onChange, onError: setError }
             <li key={entry.name}>
               {entry.folder ? (
                 <button type="button" class="text-button" onClick={() => browse(within(entry.name))}>
-                  <Icon name="folder" /> <bdi class={folder.path === '' ? 'full-path' : 'name'}>{entry.name}</bdi>
+                  <Icon name="folder" />{' '}
+                  <bdi class={folder.path === '' ? 'full-path' : 'name'}>{entry.name}</bdi>
                 </button>
               ) : (
                 <span class="text-button">

@@ -2,8 +2,8 @@
 
 import type { KeptFiles } from '@skep/wire/agent/control.ts'
 import { useEffect, useRef } from 'preact/hooks'
-import { keptFiles } from '../state/toast.ts'
 import { messages } from '../state/preferences.ts'
+import { keptFiles } from '../state/toast.ts'
 import '../styles/screens.css'
 import { lazyMessages } from '../state/lazy-messages.ts'
 

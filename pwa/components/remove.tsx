@@ -1,10 +1,10 @@
 // A button that removes torrents after confirmation, with a short undo period.
 
 import { useId, useRef, useState } from 'preact/hooks'
-import { send, showCommandError, undoLastCommand } from '../state/outbox.ts'
-import { showToast, TOAST_MS } from '../state/toast.ts'
-import { messages } from '../state/preferences.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
+import { send, showCommandError, undoLastCommand } from '../state/outbox.ts'
+import { messages } from '../state/preferences.ts'
+import { showToast, TOAST_MS } from '../state/toast.ts'
 import { Icon } from './icon.tsx'
 
 /** `name` is the display name of what is removed. */

@@ -2,9 +2,9 @@
 
 import type { Exported } from '@skep/wire/agent/control.ts'
 import { useRef, useState } from 'preact/hooks'
+import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
 import { messages } from '../state/preferences.ts'
-import { lazyMessages } from '../state/lazy-messages.ts'
 import { Icon } from './icon.tsx'
 import { QrCode } from './qr-code.tsx'
 import { Switch } from './switch.tsx'
@@ -18,7 +18,11 @@ export function Share({ infoHash, name }: { infoHash: string; name: string }) {
     passkeys: false,
   })
   const load = async (withPasskeys: boolean): Promise<void> => {
-    const exported = (await send({ command: 'export', torrent: infoHash, passkeys: withPasskeys })) as Exported
+    const exported = (await send({
+      command: 'export',
+      torrent: infoHash,
+      passkeys: withPasskeys,
+    })) as Exported
     setExport({ ...exported, passkeys: withPasskeys })
   }
   const open = async (): Promise<void> => {
@@ -51,7 +55,9 @@ export function Share({ infoHash, name }: { infoHash: string; name: string }) {
                 on={passkeys}
                 onChange={(on) => void load(on).catch(showCommandError)}
               />
-              <p class="hint">{passkeys ? lazy.passkeysIncluded : lazy.trackersOmitted(omittedTrackersCount)}</p>
+              <p class="hint">
+                {passkeys ? lazy.passkeysIncluded : lazy.trackersOmitted(omittedTrackersCount)}
+              </p>
             </>
           )}
           <div class="actions">

@@ -1,7 +1,7 @@
 // Displays the current toast in a live region, which screen readers announce.
 
-import { toast } from '../state/toast.ts'
 import { messages } from '../state/preferences.ts'
+import { toast } from '../state/toast.ts'
 
 export const ToastBar = () => {
   const now = toast.value

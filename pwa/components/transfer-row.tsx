@@ -1,10 +1,10 @@
 // A row of the torrent list: name, progress and a pause/resume button.
 
-import { pending, send, showCommandError } from '../state/outbox.ts'
 import { bytes, duration, percent, rate } from '../model/format.ts'
 import { hasProblem, isUnknown } from '../model/selection.ts'
-import { toggleSelected, selectedTorrents } from '../state/selected.ts'
+import { pending, send, showCommandError } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
+import { selectedTorrents, toggleSelected } from '../state/selected.ts'
 import { route, rowOf } from '../state/store.ts'
 import { Icon } from './icon.tsx'
 
@@ -71,7 +71,10 @@ function Details({ infoHash }: { infoHash: string }) {
   const details =
     row.progress >= 1
       ? [t.state[row.state], size, t.peers(row.peers)]
-      : [row.state === 'downloading' ? '' : t.state[row.state], t.partOfTotal(percent(row.progress, locale), size)]
+      : [
+          row.state === 'downloading' ? '' : t.state[row.state],
+          t.partOfTotal(percent(row.progress, locale), size),
+        ]
   if (row.downBytesPerSecond > 0) details.push(`↓ ${rate(row.downBytesPerSecond, locale)}`)
   if (row.upBytesPerSecond > 0) details.push(`↑ ${rate(row.upBytesPerSecond, locale)}`)
   if (row.secondsLeft !== null && row.progress < 1) details.push(t.timeLeft(duration(row.secondsLeft)))

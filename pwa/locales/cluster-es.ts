@@ -3,7 +3,8 @@
 import type { ClusterMessages } from './cluster-en.ts'
 
 export const clusterEs: ClusterMessages = {
-  leaderSummary: (leader, n) => (n === 1 ? `${leader} es la única réplica` : `${leader} lidera ${n} réplicas`),
+  leaderSummary: (leader, n) =>
+    n === 1 ? `${leader} es la única réplica` : `${leader} lidera ${n} réplicas`,
   noLeader: 'Sin líder: elección en curso',
   replicas: 'Réplicas',
   roles: {

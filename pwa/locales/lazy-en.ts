@@ -27,7 +27,8 @@ export const lazyEn = {
   dataSaverText: 'Updates every five seconds instead of four times per second, and omits piece maps.',
   seeding: 'Seeding',
   slowSeeding: 'Limit upload speed after a share ratio',
-  slowSeedingText: 'Torrents keep seeding at the lower speed. The limit does not apply while you are the only seed.',
+  slowSeedingText:
+    'Torrents keep seeding at the lower speed. The limit does not apply while you are the only seed.',
   shareRatio: 'Share ratio',
   slowSeedingLimit: 'Upload limit per torrent',
   slowed: 'Share ratio reached. Upload speed is limited.',

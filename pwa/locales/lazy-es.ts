@@ -13,17 +13,20 @@ export const lazyEs: LazyMessages = {
   notificationSource: 'De tu agente: cuando una descarga se completa o falla.',
   pushUnavailable:
     'Este navegador no dispone de servicio push. Las notificaciones solo aparecen mientras Skep está abierto.',
-  notificationsEncrypted: 'Las notificaciones se cifran para este dispositivo. El servicio push no puede leerlas.',
+  notificationsEncrypted:
+    'Las notificaciones se cifran para este dispositivo. El servicio push no puede leerlas.',
   installFirst:
     'Para recibir notificaciones, instala Skep como aplicación: elige "Instalar" o "Añadir a pantalla de inicio" en el menú del navegador.',
   install: 'Instalar',
   needsTls: 'Las notificaciones requieren HTTPS o localhost.',
-  notificationsBlocked: 'Las notificaciones están bloqueadas. Permítelas en los ajustes del navegador o del dispositivo.',
+  notificationsBlocked:
+    'Las notificaciones están bloqueadas. Permítelas en los ajustes del navegador o del dispositivo.',
   sendTest: 'Enviar una notificación de prueba',
   testSent: 'Notificación de prueba enviada.',
   dataUsage: 'Uso de datos',
   dataSaver: 'Ahorro de datos',
-  dataSaverText: 'Actualiza cada cinco segundos en vez de cuatro veces por segundo y omite los mapas de piezas.',
+  dataSaverText:
+    'Actualiza cada cinco segundos en vez de cuatro veces por segundo y omite los mapas de piezas.',
   seeding: 'Compartición',
   slowSeeding: 'Limitar la subida al alcanzar un ratio',
   slowSeedingText:

@@ -72,17 +72,45 @@ test('marks leaderless periods and injected faults', () => {
 })
 
 test('detects two leaders in a term, a decreasing commit index and diverging tables, and keeps the verdict', () => {
-  const healthy = checkInvariants(INITIAL_INVARIANT_STATE, poll({ isLeader: true, commit: 9 }, { commit: 9 }), [])
-  assert.deepEqual(healthy.verdicts, { oneLeader: 'passed', monotonicCommit: 'unknown', sameTable: 'unknown' })
-  const stillHealthy = checkInvariants(healthy, poll({ isLeader: true, commit: 9, up: 11 }, { commit: 9, up: 11 }), [])
-  assert.deepEqual(stillHealthy.verdicts, { oneLeader: 'passed', monotonicCommit: 'passed', sameTable: 'passed' })
+  const healthy = checkInvariants(
+    INITIAL_INVARIANT_STATE,
+    poll({ isLeader: true, commit: 9 }, { commit: 9 }),
+    [],
+  )
+  assert.deepEqual(healthy.verdicts, {
+    oneLeader: 'passed',
+    monotonicCommit: 'unknown',
+    sameTable: 'unknown',
+  })
+  const stillHealthy = checkInvariants(
+    healthy,
+    poll({ isLeader: true, commit: 9, up: 11 }, { commit: 9, up: 11 }),
+    [],
+  )
+  assert.deepEqual(stillHealthy.verdicts, {
+    oneLeader: 'passed',
+    monotonicCommit: 'passed',
+    sameTable: 'passed',
+  })
   // After a restart, a replica replays its log and may report a lower commit index.
-  const restarted = checkInvariants(stillHealthy, poll({ isLeader: true, commit: 9, up: 12 }, { commit: 2, up: 1 }), [])
+  const restarted = checkInvariants(
+    stillHealthy,
+    poll({ isLeader: true, commit: 9, up: 12 }, { commit: 2, up: 1 }),
+    [],
+  )
   assert.equal(restarted.verdicts.monotonicCommit, 'passed')
 
-  const twoLeaders = checkInvariants(stillHealthy, poll({ isLeader: true, up: 12 }, { isLeader: true, up: 12 }), [])
+  const twoLeaders = checkInvariants(
+    stillHealthy,
+    poll({ isLeader: true, up: 12 }, { isLeader: true, up: 12 }),
+    [],
+  )
   assert.equal(twoLeaders.verdicts.oneLeader, 'failed')
-  const regressed = checkInvariants(stillHealthy, poll({ isLeader: true, commit: 9, up: 12 }, { commit: 8, up: 12 }), [])
+  const regressed = checkInvariants(
+    stillHealthy,
+    poll({ isLeader: true, commit: 9, up: 12 }, { commit: 8, up: 12 }),
+    [],
+  )
   assert.equal(regressed.verdicts.monotonicCommit, 'failed')
   const other = checkInvariants(
     stillHealthy,

@@ -23,7 +23,10 @@ export type NotificationMessages = {
 }
 
 /** Returns what to display, or null for an unknown kind. */
-export function textOf(notification: AgentNotification, messages: NotificationMessages): DisplayedNotification | null {
+export function textOf(
+  notification: AgentNotification,
+  messages: NotificationMessages,
+): DisplayedNotification | null {
   const text = messageFor(notification, messages)
   if (text === null) return null
   const { title, body } = text
@@ -39,7 +42,10 @@ export function textOf(notification: AgentNotification, messages: NotificationMe
   }
 }
 
-function messageFor(notification: AgentNotification, messages: NotificationMessages): NotificationText | null {
+function messageFor(
+  notification: AgentNotification,
+  messages: NotificationMessages,
+): NotificationText | null {
   switch (notification.kind) {
     case 'test':
       return messages.test()

@@ -27,7 +27,11 @@ export function columns({ count, have, partial, peers }: PieceMap, width: number
       else rarest = Math.min(rarest, seen?.[piece] ?? 0)
       inProgress ||= partialPieces.has(piece)
     }
-    return { have: complete / (to - from), hasPartial: inProgress, peers: complete === to - from ? 0 : rarest }
+    return {
+      have: complete / (to - from),
+      hasPartial: inProgress,
+      peers: complete === to - from ? 0 : rarest,
+    }
   })
 }
 

@@ -14,7 +14,8 @@ export type Route =
 
 export function routeOf(fragment: string): Route {
   const [, screen = '', param = '', part = ''] = fragment.replace(/^#/, '').split('/')
-  if (screen === 'cluster') return { screen, part: param === 'swarms' ? param : 'replicas', selected: decoded(part) }
+  if (screen === 'cluster')
+    return { screen, part: param === 'swarms' ? param : 'replicas', selected: decoded(part) }
   if (screen === 'settings' || screen === 'publish' || screen === 'agents') return { screen }
   if (screen === 'add') return { screen, prefill: decoded(param) }
   if (screen === 'torrent' && /^[0-9a-f]{40}$/.test(param))
@@ -26,7 +27,8 @@ export function routeOf(fragment: string): Route {
  * Returns the pairing code from `#pair=CODE` or `#pair=CODE.KEY`, with any key suffix, or null if there is
  * none.
  */
-export const pairingCodeIn = (fragment: string): string | null => /^#pair=([\w.-]+)$/.exec(fragment)?.[1] ?? null
+export const pairingCodeIn = (fragment: string): string | null =>
+  /^#pair=([\w.-]+)$/.exec(fragment)?.[1] ?? null
 
 export function fragmentOf(route: Route): string {
   if (route.screen === 'torrent') return `#/torrent/${route.infoHash}/${route.tab}`

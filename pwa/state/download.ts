@@ -2,10 +2,10 @@
 // are kept as Blobs, which browsers store outside the JavaScript heap.
 
 import type { FileChunk } from '@skep/wire/agent/control.ts'
-import { CommandRejectedError, send } from './outbox.ts'
 import { bytes as sizeOf } from '../model/format.ts'
-import { language } from './preferences.ts'
 import { lazyMessages } from './lazy-messages.ts'
+import { CommandRejectedError, send } from './outbox.ts'
+import { language } from './preferences.ts'
 
 /**
  * Maximum file size in bytes. The browser holds the whole file until it is complete, and phones have little
@@ -27,7 +27,12 @@ type DownloadRequest = {
  * Resolves to the file, or to null if `signal` aborts. Rejects if the agent rejects a read or the file is too
  * large.
  */
-export async function downloadFile({ torrent, file, onProgress, signal }: DownloadRequest): Promise<Blob | null> {
+export async function downloadFile({
+  torrent,
+  file,
+  onProgress,
+  signal,
+}: DownloadRequest): Promise<Blob | null> {
   const readChunk = async (from: number): Promise<FileChunk> =>
     (await send({ command: 'read', torrent, file, from })) as FileChunk
   const first = await readChunk(0)

@@ -1,7 +1,7 @@
 // Opens the add screen for links and .torrent files that are dropped anywhere or pasted outside a form field.
 
-import { openAddScreen } from './launch.ts'
 import { sourcesOf } from '../model/source.ts'
+import { openAddScreen } from './launch.ts'
 
 const FIELDS = 'input, textarea, select'
 

@@ -3,8 +3,8 @@
 
 import { signal } from '@preact/signals'
 import { fragmentOf } from '../model/route.ts'
-import { pairFromFragment } from './store.ts'
 import { SHARED_CACHE } from '../worker/shared.ts'
+import { pairFromFragment } from './store.ts'
 
 type Launch = { readonly targetURL?: string; readonly files: readonly { getFile(): Promise<File> }[] }
 declare global {
@@ -21,7 +21,9 @@ export function handleLaunches(): void {
   if (window.launchQueue === undefined) void handleLaunch(location.href, [])
   else {
     window.launchQueue.setConsumer(({ targetURL, files }) => {
-      void Promise.all(files.map((file) => file.getFile())).then((read) => handleLaunch(targetURL ?? '', read))
+      void Promise.all(files.map((file) => file.getFile())).then((read) =>
+        handleLaunch(targetURL ?? '', read),
+      )
     })
     // A typed URL is not a launch and never reaches the consumer.
     void handleLaunch(location.href, [])

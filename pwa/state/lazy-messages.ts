@@ -1,8 +1,8 @@
 // The lazily loaded messages in the current language.
 
 import { computed } from '@preact/signals'
-import { language } from './preferences.ts'
 import { lazyEn } from '../locales/lazy-en.ts'
 import { lazyEs } from '../locales/lazy-es.ts'
+import { language } from './preferences.ts'
 
 export const lazyMessages = computed(() => (language.value === 'es' ? lazyEs : lazyEn))

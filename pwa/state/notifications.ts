@@ -4,14 +4,14 @@
 import { signal } from '@preact/signals'
 import type { PushKey } from '@skep/wire/agent/control.ts'
 import { type AgentNotification, notificationFor } from '@skep/wire/agent/notification.ts'
-import { send } from './outbox.ts'
 import { textOf } from '../model/notification-text.ts'
-import { showToast } from './toast.ts'
 import { read, write } from '../storage/indexed-db.ts'
+import type { OpenRouteMessage } from '../worker/shared.ts'
+import { lazyMessages } from './lazy-messages.ts'
+import { send } from './outbox.ts'
 import { torrentChangeHook } from './store.ts'
 import { subscribe } from './subscribe.ts'
-import { lazyMessages } from './lazy-messages.ts'
-import type { OpenRouteMessage } from '../worker/shared.ts'
+import { showToast } from './toast.ts'
 
 /** `page` means that there is no push service, so notifications work only while the web UI is open. */
 export type NotificationMode = 'off' | 'push' | 'page'

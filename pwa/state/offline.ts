@@ -1,10 +1,10 @@
 // Registers the service worker for offline use. A new version is activated only while no tab is visible and
 // none has unfinished input.
 
-import { listen, resume } from './notifications.ts'
-import { linkState } from './store.ts'
 import { register } from '../worker/register.ts'
 import { SKIP_WAITING } from '../worker/shared.ts'
+import { listen, resume } from './notifications.ts'
+import { linkState } from './store.ts'
 
 /** Name of the Web Lock that every tab in use holds in shared mode. */
 const IN_USE = 'in use'

@@ -4,9 +4,9 @@
 
 import { signal } from '@preact/signals'
 import type { Command, CommandInput, ErrorCode, Reply, Results } from '@skep/wire/agent/control.ts'
-import { showKept, showToast } from './toast.ts'
+import { all, type OutboxEntry, read, remove, write } from '../storage/indexed-db.ts'
 import { messages } from './preferences.ts'
-import { all, remove, type OutboxEntry, read, write } from '../storage/indexed-db.ts'
+import { showKept, showToast } from './toast.ts'
 
 type Without<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never
 /** A command as the views submit it, without ID or key. */
@@ -118,7 +118,8 @@ const toError = ({
 }: {
   readonly code: ErrorCode
   readonly message: string
-}): CommandRejectedError => new CommandRejectedError(code === 'unknown' ? messages.value.torrentNotFound : message)
+}): CommandRejectedError =>
+  new CommandRejectedError(code === 'unknown' ? messages.value.torrentNotFound : message)
 
 /** Resends the pending commands in order after a reconnect. */
 export function resend(): void {

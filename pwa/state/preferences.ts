@@ -2,8 +2,8 @@
 // settings. Languages other than English load on demand.
 
 import { signal } from '@preact/signals'
-import { read, write } from '../storage/indexed-db.ts'
 import { en, type Messages } from '../locales/en.ts'
+import { read, write } from '../storage/indexed-db.ts'
 
 const LANGUAGES = { en: 'English', es: 'Español' } as const
 export type Language = keyof typeof LANGUAGES

@@ -1,21 +1,21 @@
-// A WebSocket-like connection to an agent through a tracker cluster's relay (wire/agent/agent-relay.ts). Traffic is
-// end-to-end encrypted, and the agent must prove the key that was learned at pairing. Close codes from the
-// relay are not trusted, except for pairing rejections.
+// A WebSocket-like connection to an agent through a tracker cluster's relay (wire/agent/agent-relay.ts).
+// Traffic is end-to-end encrypted, and the agent must prove the key that was learned at pairing. Close codes
+// from the relay are not trusted, except for pairing rejections.
 
 import {
+  decodeKey,
   encodeKey,
   NAMEPLATE_LENGTH,
   PAIRING_CHANNEL,
   RELAY_CLOSE,
-  decodeKey,
   SESSION_PROLOGUE,
   TARGET,
   WEB_UI_PROTOCOL,
 } from '@skep/wire/agent/agent-relay.ts'
 import { MAX_CONTROL_MESSAGE_BYTES, RELAY_PATH, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import type { PairingReply } from '@skep/wire/agent/pairing.ts'
 import { SESSION_BYTES, share } from '@skep/wire/crypto/cpace.ts'
 import { type Ciphers, ciphersOf, noiseInitiate } from '@skep/wire/crypto/noise.ts'
-import type { PairingReply } from '@skep/wire/agent/pairing.ts'
 import { CLOSE_ABNORMAL, EncryptedChannel } from '@skep/wire/crypto/secure-channel.ts'
 import type { Socket } from './connection.ts'
 
@@ -60,8 +60,8 @@ class RelayedSocket implements Socket {
   private readonly handshakeTimer: number
 
   /**
-   * `first` is the first encrypted message. `ownToken` is this browser's token for the agent that served the web
-   * UI and proxies to its cluster, or null if the cluster served it directly.
+   * `first` is the first encrypted message. `ownToken` is this browser's token for the agent that served the
+   * web UI and proxies to its cluster, or null if the cluster served it directly.
    */
   constructor({ message, finish }: ClientHandshake, first: string, ownToken: string | null) {
     const url = new URL(RELAY_PATH, location.href)

@@ -7,11 +7,16 @@ import { visibleTorrents } from './store.ts'
 export const selectedTorrents = signal<ReadonlySet<string> | null>(null)
 let last = ''
 
-/** Toggles a torrent. With `selectRange`, selects the visible range from the last clicked torrent to this one. */
+/**
+ * Toggles a torrent. With `selectRange`, selects the visible range from the last clicked torrent to this one.
+ */
 export function toggleSelected(infoHash: string, selectRange = false): void {
   const now = new Set(selectedTorrents.value)
-  const bounds = [visibleTorrents.value.indexOf(last), visibleTorrents.value.indexOf(infoHash)].sort((a, b) => a - b)
-  if (selectRange && bounds[0]! >= 0) for (const each of visibleTorrents.value.slice(bounds[0], bounds[1]! + 1)) now.add(each)
+  const bounds = [visibleTorrents.value.indexOf(last), visibleTorrents.value.indexOf(infoHash)].sort(
+    (a, b) => a - b,
+  )
+  if (selectRange && bounds[0]! >= 0)
+    for (const each of visibleTorrents.value.slice(bounds[0], bounds[1]! + 1)) now.add(each)
   else if (!now.delete(infoHash)) now.add(infoHash)
   last = infoHash
   selectedTorrents.value = now

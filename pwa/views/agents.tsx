@@ -4,11 +4,19 @@
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { pairingCodeIn } from '../model/route.ts'
 import { Icon } from '../components/icon.tsx'
+import { pairingCodeIn } from '../model/route.ts'
 import { messages } from '../state/preferences.ts'
-import { remove, type PairedAgent, read, write } from '../storage/indexed-db.ts'
-import { agent, agents, switchAgent, isServedByTracker, nameOf, paired, pairWithCode } from '../state/store.ts'
+import {
+  agent,
+  agents,
+  isServedByTracker,
+  nameOf,
+  paired,
+  pairWithCode,
+  switchAgent,
+} from '../state/store.ts'
+import { type PairedAgent, read, remove, write } from '../storage/indexed-db.ts'
 
 export function Agents() {
   const t = messages.value
@@ -93,7 +101,11 @@ function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; 
       </span>
       {isShown ? null : (
         <span class="actions">
-          <button type="button" aria-label={`${t.show}: ${name}`} onClick={() => void switchAgent(pairedAgent.id)}>
+          <button
+            type="button"
+            aria-label={`${t.show}: ${name}`}
+            onClick={() => void switchAgent(pairedAgent.id)}
+          >
             {t.show}
           </button>
           <button
@@ -114,7 +126,12 @@ function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; 
 const OtherOriginRow = ({ origin, onRemove }: { origin: string; onRemove: () => void }) => (
   <li>
     <a href={origin}>{origin.replace(/^https?:\/\//, '')}</a>
-    <button type="button" class="icon-button" aria-label={`${messages.value.remove}: ${origin}`} onClick={onRemove}>
+    <button
+      type="button"
+      class="icon-button"
+      aria-label={`${messages.value.remove}: ${origin}`}
+      onClick={onRemove}
+    >
       <Icon name="remove" />
     </button>
   </li>

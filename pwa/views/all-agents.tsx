@@ -4,17 +4,17 @@
 import { signal } from '@preact/signals'
 import type { FromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { AgentLink, type LinkState } from '../state/connection.ts'
+import { Icon } from '../components/icon.tsx'
+import { List } from '../components/list.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
 import { bytes, percent, rate } from '../model/format.ts'
 import { hasProblem } from '../model/selection.ts'
 import { Transfers } from '../model/transfers.ts'
-import { showToast } from '../state/toast.ts'
-import { Icon } from '../components/icon.tsx'
-import { List } from '../components/list.tsx'
+import { AgentLink, type LinkState } from '../state/connection.ts'
 import { language, messages } from '../state/preferences.ts'
+import { agents, dialer, nameOf, switchAgent } from '../state/store.ts'
+import { showToast } from '../state/toast.ts'
 import { type PairedAgent, read } from '../storage/indexed-db.ts'
-import { agents, switchAgent, dialer, nameOf } from '../state/store.ts'
 import '../styles/screens.css'
 
 const ROW_REM = 5.25
@@ -97,7 +97,11 @@ export function AllAgents() {
             >
               <bdi>{nameOf(paired)}</bdi>{' '}
               <small>
-                {state === 'open' ? transfers.torrents.size : state === 'refused' ? t.agentRevoked : t.offline}
+                {state === 'open'
+                  ? transfers.torrents.size
+                  : state === 'refused'
+                    ? t.agentRevoked
+                    : t.offline}
               </small>
             </button>
           ))}

@@ -1,14 +1,14 @@
 // Bulk actions for the selected torrents.
 
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
-import { send, showCommandError } from '../state/outbox.ts'
 import { ActionButton } from '../components/command-button.tsx'
-import { Icon } from '../components/icon.tsx'
 import { Labels } from '../components/forms/labels.tsx'
 import { Rate } from '../components/forms/rate.tsx'
+import { Icon } from '../components/icon.tsx'
 import { Remove } from '../components/remove.tsx'
-import { selectedTorrents } from '../state/selected.ts'
+import { send, showCommandError } from '../state/outbox.ts'
 import { messages } from '../state/preferences.ts'
+import { selectedTorrents } from '../state/selected.ts'
 import { rowOf, visibleTorrents } from '../state/store.ts'
 import '../styles/screens.css'
 
@@ -25,7 +25,12 @@ export function BulkActions() {
         <button type="button" onClick={() => (selectedTorrents.value = new Set(visibleTorrents.value))}>
           {t.filter.all}
         </button>
-        <button type="button" class="icon-button" aria-label={t.close} onClick={() => (selectedTorrents.value = null)}>
+        <button
+          type="button"
+          class="icon-button"
+          aria-label={t.close}
+          onClick={() => (selectedTorrents.value = null)}
+        >
           <Icon name="close" />
         </button>
       </div>

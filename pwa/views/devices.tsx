@@ -4,8 +4,8 @@ import type { DeviceRow, Devices as Listed, PairingOffer } from '@skep/wire/agen
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
 import { formatPairingCode, pairingUrl, relayedPairingUrl } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { send, showCommandError } from '../state/outbox.ts'
 import { QrCode } from '../components/qr-code.tsx'
+import { send, showCommandError } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
 import { isServedByTracker, paired } from '../state/store.ts'
 
@@ -43,7 +43,8 @@ const formatDate = (at: number): string =>
 function Revoke({ name, onDone }: { name: string; onDone: () => void }) {
   const t = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
-  const revoke = (): void => void send({ command: 'revoke', device: name }).then(onDone).catch(showCommandError)
+  const revoke = (): void =>
+    void send({ command: 'revoke', device: name }).then(onDone).catch(showCommandError)
   return (
     <>
       <button type="button" aria-label={`${t.revoke}: ${name}`} onClick={() => dialog.current?.showModal()}>

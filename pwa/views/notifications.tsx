@@ -1,9 +1,9 @@
 // Settings section for enabling and testing notifications on this device.
 
 import { useEffect, useState } from 'preact/hooks'
-import { requestPermission, end, installPrompt, notificationMode, test } from '../state/notifications.ts'
 import { Switch } from '../components/switch.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
+import { end, installPrompt, notificationMode, requestPermission, test } from '../state/notifications.ts'
 
 const isInstalled = matchMedia('not (display-mode: browser)')
 
@@ -59,7 +59,11 @@ function Choice() {
   useEffect(() => setMessage(''), [mode])
   return (
     <>
-      <Switch name={t.enableNotifications} on={requested ?? mode !== 'off'} onChange={(on) => void toggle(on)} />
+      <Switch
+        name={t.enableNotifications}
+        on={requested ?? mode !== 'off'}
+        onChange={(on) => void toggle(on)}
+      />
       {blocked ? (
         <p class="problem">{t.notificationsBlocked}</p>
       ) : (
@@ -67,7 +71,11 @@ function Choice() {
           <li>{t.notificationSource}</li>
         </ul>
       )}
-      {mode === 'page' ? <p class="note">{t.pushUnavailable}</p> : mode === 'push' ? <p>{t.notificationsEncrypted}</p> : null}
+      {mode === 'page' ? (
+        <p class="note">{t.pushUnavailable}</p>
+      ) : mode === 'push' ? (
+        <p>{t.notificationsEncrypted}</p>
+      ) : null}
       {mode === 'off' ? null : (
         <button
           type="button"

@@ -1,14 +1,14 @@
 // A torrent's options tab: labels, rate limits, sequential download and folder.
 
 import { useState } from 'preact/hooks'
-import { send } from '../state/outbox.ts'
 import { Browse } from '../components/browse.tsx'
 import { Labels } from '../components/forms/labels.tsx'
 import { Rate } from '../components/forms/rate.tsx'
 import { Switch } from '../components/switch.tsx'
+import { lazyMessages } from '../state/lazy-messages.ts'
+import { send } from '../state/outbox.ts'
 import { messages } from '../state/preferences.ts'
 import { rowOf } from '../state/store.ts'
-import { lazyMessages } from '../state/lazy-messages.ts'
 
 export function Options({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)!.value
@@ -29,7 +29,11 @@ export function Options({ infoHash }: { infoHash: string }) {
         value={row.downLimit}
         onChange={(down) => act(send({ command: 'limit', torrents, down }))}
       />
-      <Rate name={t.up} value={row.upLimit} onChange={(up) => act(send({ command: 'limit', torrents, up }))} />
+      <Rate
+        name={t.up}
+        value={row.upLimit}
+        onChange={(up) => act(send({ command: 'limit', torrents, up }))}
+      />
       <Switch
         name={t.sequential}
         on={row.sequential}

@@ -3,12 +3,12 @@
 
 import type { Published } from '@skep/wire/agent/control.ts'
 import { useState } from 'preact/hooks'
-import { progress, send } from '../state/outbox.ts'
-import { percent } from '../model/format.ts'
-import { fragmentOf } from '../model/route.ts'
 import { Browse } from '../components/browse.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Switch } from '../components/switch.tsx'
+import { percent } from '../model/format.ts'
+import { fragmentOf } from '../model/route.ts'
+import { progress, send } from '../state/outbox.ts'
 import { messages } from '../state/preferences.ts'
 import { agent } from '../state/store.ts'
 import '../styles/screens.css'
@@ -30,7 +30,13 @@ export function Publish() {
         {problem}
       </p>
       {chosen === null ? (
-        <Browse description={t.publishText} name={t.onChange} files={true} onChange={choose} onError={setError} />
+        <Browse
+          description={t.publishText}
+          name={t.onChange}
+          files={true}
+          onChange={choose}
+          onError={setError}
+        />
       ) : (
         <CreateForm path={chosen} onError={setError} onBack={() => choose(null)} />
       )}
@@ -146,7 +152,11 @@ function PieceSize({ value, onChange }: { value: number | null; onChange: (bytes
       >
         {PIECES.map((piece) => (
           <option key={piece} value={String(piece)}>
-            {piece === null ? t.automatic : piece < 2 ** 20 ? `${piece / 2 ** 10} KiB` : `${piece / 2 ** 20} MiB`}
+            {piece === null
+              ? t.automatic
+              : piece < 2 ** 20
+                ? `${piece / 2 ** 10} KiB`
+                : `${piece / 2 ** 20} MiB`}
           </option>
         ))}
       </select>

@@ -2,22 +2,22 @@
 
 import type { Settings as AgentSettings } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { send, showCommandError } from '../state/outbox.ts'
-import { bytes } from '../model/format.ts'
-import { Lazy } from '../components/lazy.tsx'
 import { Rate } from '../components/forms/rate.tsx'
 import { Schedule } from '../components/forms/schedule.tsx'
 import { SlowSeeding } from '../components/forms/slow-seeding.tsx'
+import { Lazy } from '../components/lazy.tsx'
 import { Switch } from '../components/switch.tsx'
+import { bytes } from '../model/format.ts'
+import { send, showCommandError } from '../state/outbox.ts'
 import {
-  setLanguage,
-  setDataSaver,
-  setTheme,
+  dataSaverEnabled,
   type Language,
   language,
   languages,
   messages,
-  dataSaverEnabled,
+  setDataSaver,
+  setLanguage,
+  setTheme,
   THEMES,
   theme,
 } from '../state/preferences.ts'

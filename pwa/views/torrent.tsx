@@ -2,10 +2,6 @@
 
 import type { FilePriority, PeerPriority } from '@skep/wire/agent/control.ts'
 import { isOnlySeed, ratioOf } from '@skep/wire/agent/seeding.ts'
-import { send, showCommandError } from '../state/outbox.ts'
-import { bytes, duration, percent, rate } from '../model/format.ts'
-import { fragmentOf, routeOf, TABS, type Tab } from '../model/route.ts'
-import { isUnknown } from '../model/selection.ts'
 import { ActionButton } from '../components/command-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
@@ -13,9 +9,13 @@ import { Pieces } from '../components/pieces.tsx'
 import { isPlayable, Play } from '../components/play.tsx'
 import { Remove } from '../components/remove.tsx'
 import { Share } from '../components/share.tsx'
+import { bytes, duration, percent, rate } from '../model/format.ts'
+import { fragmentOf, routeOf, TABS, type Tab } from '../model/route.ts'
+import { isUnknown } from '../model/selection.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
+import { send, showCommandError } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
 import { details, rowOf, visibleTorrents } from '../state/store.ts'
-import { lazyMessages } from '../state/lazy-messages.ts'
 import '../styles/screens.css'
 
 const loadTrackers = async () => (await import('./trackers.tsx')).Trackers
@@ -33,7 +33,12 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   return (
     <article class="torrent" aria-labelledby="title">
       <div class="title-bar">
-        <a class="icon-button back" href={fragmentOf({ screen: 'transfers' })} aria-label={t.back} onClick={goBack}>
+        <a
+          class="icon-button back"
+          href={fragmentOf({ screen: 'transfers' })}
+          aria-label={t.back}
+          onClick={goBack}
+        >
           <Icon name="back" />
         </a>
         <h1 id="title">
@@ -43,7 +48,9 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
       <p class="details">
         <span>{t.state[row.state]}</span>
         <span>
-          {isUnknown(row) ? t.sizeUnknown : t.partOfTotal(percent(row.progress, locale), bytes(row.sizeBytes, locale))}
+          {isUnknown(row)
+            ? t.sizeUnknown
+            : t.partOfTotal(percent(row.progress, locale), bytes(row.sizeBytes, locale))}
         </span>
         <Rates rates={row} />
         <span>

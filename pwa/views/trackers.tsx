@@ -3,9 +3,9 @@
 import type { TrackerRow, WebSeedRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { duration } from '../model/format.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 import { messages } from '../state/preferences.ts'
 import { agent, details } from '../state/store.ts'
-import { lazyMessages } from '../state/lazy-messages.ts'
 
 export function Trackers() {
   const trackers = details.value?.trackers ?? []

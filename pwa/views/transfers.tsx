@@ -1,12 +1,12 @@
 // The transfers screen: the agent's torrents with search, sorting and filters.
 
-import { FILTERS, ORDERS, type Order } from '../model/selection.ts'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { List } from '../components/list.tsx'
 import { TransferRow } from '../components/transfer-row.tsx'
-import { selectedTorrents } from '../state/selected.ts'
+import { FILTERS, ORDERS, type Order } from '../model/selection.ts'
 import { messages } from '../state/preferences.ts'
+import { selectedTorrents } from '../state/selected.ts'
 import { agent, allLabels, filterCounts, selection, visibleTorrents } from '../state/store.ts'
 
 /** Must match `--row-height` in the styles. */

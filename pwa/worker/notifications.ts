@@ -2,10 +2,10 @@
 // Every message must produce a notification, or browsers revoke the permission.
 
 import type { AgentNotification } from '@skep/wire/agent/notification.ts'
-import { type DisplayedNotification, type NotificationMessages, textOf } from '../model/notification-text.ts'
-import { read } from '../storage/indexed-db.ts'
 import { lazyEn } from '../locales/lazy-en.ts'
 import { lazyEs } from '../locales/lazy-es.ts'
+import { type DisplayedNotification, type NotificationMessages, textOf } from '../model/notification-text.ts'
+import { read } from '../storage/indexed-db.ts'
 import type { OpenRouteMessage } from './shared.ts'
 
 declare const self: ServiceWorkerGlobalScope
@@ -21,7 +21,8 @@ export function handlePushEvents(): void {
 async function show(data: PushMessageData | null): Promise<void> {
   const chosen = (await read('preferences', 'language')) ?? navigator.language.slice(0, 2)
   const messages = chosen === 'es' ? lazyEs.notificationTexts : lazyEn.notificationTexts
-  const { title, body, tag, address } = parseNotification(data, messages) ?? textOf({ kind: 'test' }, messages)!
+  const { title, body, tag, address } =
+    parseNotification(data, messages) ?? textOf({ kind: 'test' }, messages)!
   const options = {
     body,
     tag,

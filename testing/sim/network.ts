@@ -132,7 +132,7 @@ export class Network<T> {
     this.link(from, to).clearMs = this.clock.now() + ms
   }
 
-  mend(from: number, to: number): void {
+  heal(from: number, to: number): void {
     this.link(from, to).cut = false
   }
 

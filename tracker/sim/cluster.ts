@@ -1,14 +1,15 @@
 // A simulated cluster in one thread and in virtual time: members with virtual disks, a seeded network, and
-// clients. It provides the operations; runner/faults.ts injects the failures and workload.ts generates the requests.
+// clients. It provides the operations; runner/faults.ts injects the failures and workload.ts generates the
+// requests.
 
 import { MemberClock, VirtualClock } from '@skep/testing/sim/clock.ts'
 import { type Crash, type DiskFault, VirtualDisk } from '@skep/testing/sim/disk.ts'
 import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
 import { Random } from '@skep/testing/sim/random.ts'
+import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import { leaseMs } from '../replica/leadership/lease.ts'
 import { KEEPALIVE_TICKS } from '../replica/member-wiring.ts'
 import { BootstrapError } from '../replica/membership/bootstrap/flow.ts'
-import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import type { MembershipRequest } from '../replica/membership/requests.ts'
 import { BULK } from '../replica/transport/frames/types.ts'
 import type { BootstrapRecord } from '../swarm/entries/entry.ts'
@@ -16,18 +17,17 @@ import { allocate } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
 import { producerBuffers } from '../threads/producer.ts'
 import { Control, controlBuffer } from '../threads/state.ts'
-import { addressOfMember } from './host.ts'
 import { bootstrapRecordAt, drawBootstrapRecord, LIMITS } from './bootstrap.ts'
 import { canaryDisk } from './canaries.ts'
 import { Checkers } from './checkers.ts'
 import { Connections } from './connections.ts'
 import { simulatedLogDisk } from './env/disk.ts'
-import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
-import { SimulatedPasskey } from './passkeys.ts'
-import { type Frame, KEEPALIVE_MS, type Member, MAX_MISSED_KEEPALIVES } from './host.ts'
-import { Restores } from './restores.ts'
-import type { ClusterOptions, SimulatedNode } from './node.ts'
 import { DISK_FAULTS, Trace } from './env/trace.ts'
+import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
+import { addressOfMember, type Frame, KEEPALIVE_MS, MAX_MISSED_KEEPALIVES, type Member } from './host.ts'
+import type { ClusterOptions, SimulatedNode } from './node.ts'
+import { SimulatedPasskey } from './passkeys.ts'
+import { Restores } from './restores.ts'
 import { drawUpgrade, maxClusterVersionAt } from './upgrade.ts'
 import { Client, clientOfTransaction, type SimulatedClient, type WorkloadWorld } from './workload.ts'
 
@@ -484,7 +484,7 @@ export class Cluster {
   }
 
   restoreLink(from: number, to: number): void {
-    this.connections.network.mend(from, to)
+    this.connections.network.heal(from, to)
     this.trace.note(from, 'restoreLink', to)
   }
 

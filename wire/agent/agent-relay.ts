@@ -1,11 +1,11 @@
 // The relay protocol, by which an agent without an open port is reached through a tracker cluster. The agent
 // keeps a WebSocket open to one replica's HTTP port. A web UI client connects to any replica and names the
-// agent. The cluster is untrusted and forwards only encrypted records (wire/crypto/secure-channel.ts). This module also runs in
-// browsers.
+// agent. The cluster is untrusted and forwards only encrypted records (wire/crypto/secure-channel.ts). This
+// module also runs in browsers.
 //
 // The agent connects with the subprotocol `AGENT_PROTOCOL` and sends its public key. The replica starts a
-// Noise handshake to that key (wire/crypto/noise.ts), and the agent's response proves possession. Each later message is a
-// frame of u8 type, u32 channel and body:
+// Noise handshake to that key (wire/crypto/noise.ts), and the agent's response proves possession. Each later
+// message is a frame of u8 type, u32 channel and body:
 //   open       to the agent: a new client. The body is the client's first message
 //   data       both directions
 //   end        both directions: u16 code and reason text, as in a WebSocket close frame
@@ -14,7 +14,8 @@
 //
 // A client connects with the web UI's subprotocol. Its first message starts with a `TARGET` byte:
 // - `key`: the agent's 32-byte public key, then a Noise handshake message.
-// - `nameplate`: the nameplate, then the session ID and share of a CPace exchange (wire/crypto/cpace.ts) over the whole code.
+// - `nameplate`: the nameplate, then the session ID and share of a CPace exchange (wire/crypto/cpace.ts) over
+//   the whole code.
 //
 // All later messages are forwarded unchanged.
 
@@ -33,7 +34,10 @@ export const FRAME = { open: 1, data: 2, end: 3, nameplate: 4, heartbeat: 5 } as
 export const TARGET = { key: 1, nameplate: 2 } as const
 /** Length of the nameplate. It reveals 10 of the code's 40 bits to the cluster. */
 export const NAMEPLATE_LENGTH = 2
-/** Maximum message size on either connection: a record of wire/crypto/secure-channel.ts plus its frame header, with a margin. */
+/**
+ * Maximum message size on either connection: a record of wire/crypto/secure-channel.ts plus its frame header,
+ * with a margin.
+ */
 export const MAX_RELAYED_BYTES = 20 * 1024
 /** Heartbeat interval in milliseconds. */
 export const RELAY_HEARTBEAT_MS = 10_000

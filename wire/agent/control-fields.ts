@@ -23,7 +23,10 @@ export const rate = v.nullable(
 export const peer = v.pipe(
   v.string(),
   v.maxLength(64),
-  v.regex(/^(\[[0-9a-f:.]+\]|[0-9.]+):\d{1,5}$/i, 'a peer must be ADDRESS:PORT, with an IPv6 address in brackets'),
+  v.regex(
+    /^(\[[0-9a-f:.]+\]|[0-9.]+):\d{1,5}$/i,
+    'a peer must be ADDRESS:PORT, with an IPv6 address in brackets',
+  ),
   v.check(
     (value) => {
       const [, ipv6, ipv4 = '', port] = /^(?:\[(.*)\]|(.*)):(\d+)$/.exec(value) ?? []
@@ -95,7 +98,11 @@ export const settings = {
     v.strictObject({
       ratio: v.pipe(v.number(), v.minValue(0.1), v.maxValue(1000)),
       /** Upload limit per torrent, in bytes per second. */
-      up: v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit must be at least 1024 bytes per second')),
+      up: v.pipe(
+        v.number(),
+        v.safeInteger(),
+        v.minValue(1024, 'a limit must be at least 1024 bytes per second'),
+      ),
     }),
   ),
 }

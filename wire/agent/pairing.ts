@@ -39,7 +39,9 @@ export const pairingCode = (random: Uint8Array): string =>
  */
 export function readPairingCode(text: string): string | null {
   const code = text.toUpperCase().replaceAll(/[\s-]/g, '').replaceAll('O', '0').replaceAll(/[IL]/g, '1')
-  return code.length === CODE_CHARACTERS && [...code].every((character) => ALPHABET.includes(character)) ? code : null
+  return code.length === CODE_CHARACTERS && [...code].every((character) => ALPHABET.includes(character))
+    ? code
+    : null
 }
 
 /** Formats a code for display, in two groups. */

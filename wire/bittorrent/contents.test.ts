@@ -57,7 +57,9 @@ test('maps an offset to its file despite empty files and alignment gaps', () => 
     '': { length, ...(length > 0 && { 'pieces root': hash('sha256', new Uint8Array()) }) },
   })
   const tree = { a: file(0), b: file(5), c: file(0), d: file(0), e: file(PIECE + 1), f: file(0) }
-  const contents = parseValid(encode({ name: 'n', 'piece length': PIECE, 'meta version': 2, 'file tree': tree }))
+  const contents = parseValid(
+    encode({ name: 'n', 'piece length': PIECE, 'meta version': 2, 'file tree': tree }),
+  )
   const at = (offsetBytes: number) => contents.files[fileAt(contents, offsetBytes)]!.path[0]
   assert.deepEqual([0, 4, 5, PIECE - 1, PIECE, 2 * PIECE, 3 * PIECE - 1].map(at), [
     'b',

@@ -122,7 +122,10 @@ export function pieceBytes(contents: Contents, piece: number): number {
 /** Returns the file count and total size, excluding padding files. */
 export function sizeOf({ files }: Contents): { readonly filesCount: number; readonly sizeBytes: number } {
   const dataFiles = files.filter(({ padding }) => !padding)
-  return { filesCount: dataFiles.length, sizeBytes: dataFiles.reduce((sum, file) => sum + file.lengthBytes, 0) }
+  return {
+    filesCount: dataFiles.length,
+    sizeBytes: dataFiles.reduce((sum, file) => sum + file.lengthBytes, 0),
+  }
 }
 
 /**

@@ -12,8 +12,8 @@
 //   ip   the requester's address as the responder sees it
 //   ro   1 if the requester is read-only
 
-import { type Bencode, decode, type Encodable, encode, latin1 } from './bencode.ts'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '../net/ip.ts'
+import { type Bencode, decode, type Encodable, encode, latin1 } from './bencode.ts'
 
 export const NODE_ID_BYTES = 20
 /** Maximum size of an outgoing datagram (BEP 32, "Maximum packet size"). */

@@ -51,7 +51,11 @@ test('metadata messages round-trip, with the piece data after the dictionary', (
   const request = { kind: 'request' as const, part: 0 }
   assert.equal(Buffer.from(encodeMetadata(3, request)).toString('latin1'), '\x03d8:msg_typei0e5:piecei0ee')
   assert.deepEqual(decodeMetadata(encodeMetadata(3, request).subarray(1)), request)
-  assert.equal(decodeMetadata(encode({ msg_type: 1, piece: 0, total_size: 9 })), null, 'a data message without a payload')
+  assert.equal(
+    decodeMetadata(encode({ msg_type: 1, piece: 0, total_size: 9 })),
+    null,
+    'a data message without a payload',
+  )
   assert.equal(decodeMetadata(encode({ msg_type: 7, piece: 0 })), null, 'an unknown message type')
 })
 

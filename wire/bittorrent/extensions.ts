@@ -2,10 +2,10 @@
 // PEX (BEP 11). Input is untrusted. A field of the wrong type counts as absent, names are truncated and
 // sanitized, and PEX lists are capped.
 
+import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '../net/ip.ts'
 import { type Bencode, decode, type Encodable, encode } from './bencode.ts'
 import { decodePeers, encodePeers, type Peer } from './compact.ts'
 import { METAINFO_LIMITS } from './contents.ts'
-import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '../net/ip.ts'
 
 /** Our extended message IDs. 0 is the handshake. */
 export const EXTENDED = { handshake: 0, metadata: 1, pex: 2 } as const

@@ -1,8 +1,8 @@
 // Parses and formats magnet links (BEP 9, 52, 53): infohashes, name, trackers, peers, web seeds and file
 // selection. Rejects a link that is too long or does not name exactly one torrent.
 
-import { quote } from './bencode.ts'
 import { parseIPv6 } from '../net/ip.ts'
+import { quote } from './bencode.ts'
 
 export type Magnet = {
   /** 20 bytes, or null for a v2-only torrent. */

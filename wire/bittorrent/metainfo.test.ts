@@ -27,8 +27,10 @@ const info = (more: Record<string, Encodable | undefined> = {}) => ({
   pieces: pieces(1),
   ...more,
 })
-const torrent = (more: Record<string, Encodable | undefined> = {}, topLevel: Record<string, Encodable> = {}) =>
-  encode({ info: info(more), ...topLevel })
+const torrent = (
+  more: Record<string, Encodable | undefined> = {},
+  topLevel: Record<string, Encodable> = {},
+) => encode({ info: info(more), ...topLevel })
 
 /**
  * Infohashes that libtorrent 2.1.1 reports for torrents that it created from files of 20,000, 5 and 0 bytes.
@@ -65,7 +67,9 @@ for (const [name, v1, v2, isPrivate] of FIXTURES)
 test('hashes the original bytes of the info dictionary, not a re-encoding', () => {
   // Unsorted keys, and an integer beyond the safe range.
   const raw = Buffer.from('d1:zi9007199254740993e4:name1:a12:piece lengthi16384e6:lengthi0e6:pieces0:e')
-  const { infoHashV1 } = parseValid(Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('8:url-list0:e')]))
+  const { infoHashV1 } = parseValid(
+    Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('8:url-list0:e')]),
+  )
   assert.equal(hex(infoHashV1), createHash('sha1').update(raw).digest('hex'))
 })
 
@@ -131,11 +135,7 @@ const v2 = (tree: Encodable, more = {}) =>
   torrent({ length: undefined, pieces: undefined, 'meta version': 2, 'file tree': tree, ...more })
 const leaf = { '': { length: 5, 'pieces root': new Uint8Array(32) } }
 const invalidInputs: readonly (readonly [string, Uint8Array, RegExp])[] = [
-  [
-    'an HTML page',
-    Buffer.from('<html>'),
-    /^invalid bencode at byte 0: expected a dictionary, found "<"/,
-  ],
+  ['an HTML page', Buffer.from('<html>'), /^invalid bencode at byte 0: expected a dictionary, found "<"/],
   ['a truncated file', torrent().subarray(0, 40), /at byte 28: .* may be truncated/],
   ['no info', encode({ announce: 'x' }), /^info is missing/],
   ['no pieces', torrent({ pieces: undefined }), /^info.pieces is missing/],
@@ -179,7 +179,9 @@ test('accepts nested directories up to the depth limit', () => {
 
 test('trailing bytes and duplicate keys leave the info-hash as it is', () => {
   const raw = Buffer.concat([encode(info()).subarray(0, -1), Buffer.from('4:name1:be')])
-  const { infoHashV1, name } = parseValid(Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('4:infodee\n')]))
+  const { infoHashV1, name } = parseValid(
+    Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('4:infodee\n')]),
+  )
   assert.deepEqual([infoHashV1, name], [hash('sha1', raw), 'a'])
 })
 

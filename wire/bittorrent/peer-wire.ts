@@ -214,7 +214,9 @@ export class PeerDecoder {
     this.error ??= 'stopped'
   }
 
-  /** Decodes the range [from, to). Returns `to`, or the offset at which `onBlockData` applied backpressure. */
+  /**
+   * Decodes the range [from, to). Returns `to`, or the offset at which `onBlockData` applied backpressure.
+   */
   feed(bytes: Uint8Array, from: number, to: number): number {
     let at = from
     while (at < to && this.error === null) {
@@ -288,7 +290,9 @@ export class PeerDecoder {
     const exact = LENGTHS[kind]!
     if (exact === UNKNOWN) return 5
     if (exact !== VARIABLE_LENGTH)
-      return length === exact ? 4 + length : this.fail(`invalid length for message type ${kind}: ${length} bytes`)
+      return length === exact
+        ? 4 + length
+        : this.fail(`invalid length for message type ${kind}: ${length} bytes`)
     if (kind === MESSAGE.piece) {
       if (length > 9 && length <= 9 + MAX_BLOCK_BYTES) return BLOCK_HEAD_BYTES
       return this.fail(`invalid block length: ${length - 9} bytes`)
@@ -317,10 +321,16 @@ export class PeerDecoder {
       this.blockBytesLeft = length - 9
       this.listener.onBlockStart(readU32(bytes, at + 5), readU32(bytes, at + 9), length - 9)
     } else if (exact === UNKNOWN) this.skipBytesLeft = length - 1
-    else if (exact === VARIABLE_LENGTH || exact === 49) this.listener.onLongMessage(kind, bytes.subarray(at + 5, at + 4 + length))
+    else if (exact === VARIABLE_LENGTH || exact === 49)
+      this.listener.onLongMessage(kind, bytes.subarray(at + 5, at + 4 + length))
     else if (exact === 3) this.listener.onShortMessage(kind, (bytes[at + 5]! << 8) | bytes[at + 6]!, 0, 0)
     else if (exact === 13)
-      this.listener.onShortMessage(kind, readU32(bytes, at + 5), readU32(bytes, at + 9), readU32(bytes, at + 13))
+      this.listener.onShortMessage(
+        kind,
+        readU32(bytes, at + 5),
+        readU32(bytes, at + 9),
+        readU32(bytes, at + 13),
+      )
     else this.listener.onShortMessage(kind, exact === 5 ? readU32(bytes, at + 5) : 0, 0, 0)
   }
 }

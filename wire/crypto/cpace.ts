@@ -59,7 +59,12 @@ export function share(
       if (point === null) return null
       const common = point.multiply(secret).toBytes()
       const [first, second] = isInitiator ? [ownShare, peerShare] : [peerShare, ownShare]
-      const transcript = [first, utf8(associatedData?.initiator ?? ''), second, utf8(associatedData?.responder ?? '')]
+      const transcript = [
+        first,
+        utf8(associatedData?.initiator ?? ''),
+        second,
+        utf8(associatedData?.responder ?? ''),
+      ]
       return sha512(lengthPrefixed(utf8(`${NAME}_ISK`), session, common, ...transcript))
     },
   }

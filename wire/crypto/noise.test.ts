@@ -55,8 +55,8 @@ test('rejects a wrong key, a wrong prologue, an invalid key and a modified messa
   assert.equal(noiseRespond(secret, 'a page', new Uint8Array(48)), null)
   assert.equal(
     finish(
-      noiseRespond(newSecret(), 'a page', noiseInitiate(publicKeyOf(newSecret()), 'a page').message)?.message ??
-        new Uint8Array(48),
+      noiseRespond(newSecret(), 'a page', noiseInitiate(publicKeyOf(newSecret()), 'a page').message)
+        ?.message ?? new Uint8Array(48),
     ),
     null,
   )

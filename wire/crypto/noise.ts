@@ -52,7 +52,10 @@ export type Ciphers = { readonly out: Cipher; readonly in: Cipher }
 /** Derives both directions' ciphers from a shared secret. `first` is true for the initiator. */
 export function ciphersOf(secret: Uint8Array, salt: Uint8Array, first: boolean): Ciphers {
   const keys = hkdf(sha256, secret, salt, undefined, 2 * KEY_BYTES)
-  const [initiatorCipher, responderCipher] = [new Cipher(keys.slice(0, KEY_BYTES)), new Cipher(keys.slice(KEY_BYTES))]
+  const [initiatorCipher, responderCipher] = [
+    new Cipher(keys.slice(0, KEY_BYTES)),
+    new Cipher(keys.slice(KEY_BYTES)),
+  ]
   return first ? { out: initiatorCipher, in: responderCipher } : { out: responderCipher, in: initiatorCipher }
 }
 
@@ -76,7 +79,13 @@ class SymmetricState {
 
   /** Mixes in a Diffie-Hellman result. Throws if the public key is invalid. */
   mixKey(secret: Uint8Array, responderCipher: Uint8Array): void {
-    const keys = hkdf(sha256, x25519.getSharedSecret(secret, responderCipher), this.chain, undefined, 2 * KEY_BYTES)
+    const keys = hkdf(
+      sha256,
+      x25519.getSharedSecret(secret, responderCipher),
+      this.chain,
+      undefined,
+      2 * KEY_BYTES,
+    )
     this.chain = keys.slice(0, KEY_BYTES)
     this.cipher = new Cipher(keys.slice(KEY_BYTES))
   }

@@ -255,7 +255,8 @@ class Writer {
       }
       if (this.bytes.length < 0x4000 && before === undefined) this.nameOffsets.set(rest, this.bytes.length)
       const label = encoder.encode(labels[i]!)
-      if (label.length > MAX_LABEL_BYTES) throw new RangeError(`invalid DNS label length: ${label.length} bytes`)
+      if (label.length > MAX_LABEL_BYTES)
+        throw new RangeError(`invalid DNS label length: ${label.length} bytes`)
       this.bytes.push(label.length, ...label)
     }
     this.bytes.push(0)
@@ -313,7 +314,8 @@ function writeData(writer: Writer, record: DnsRecord): void {
     case 'A':
     case 'AAAA': {
       const address = record.type === 'A' ? parseIPv4(record.address) : parseIPv6(record.address)
-      if (address === null) throw new RangeError(`${record.address} is not a valid address for an ${record.type} record`)
+      if (address === null)
+        throw new RangeError(`${record.address} is not a valid address for an ${record.type} record`)
       writer.bytes.push(...address)
       return
     }

@@ -1,5 +1,6 @@
 // Deprecated names in the gRPC/Connect APIs, as used by 0.4.0 and earlier. Binary protobuf identifies fields
-// by number, so only method names and JSON are affected. Deprecated command-line names are in cli/options/aliases.ts.
+// by number, so only method names and JSON are affected. Deprecated command-line names are in
+// cli/options/aliases.ts.
 
 /** Deprecated method names, by current name. */
 export const DEPRECATED_METHODS: Readonly<Record<string, string>> = {

@@ -34,7 +34,10 @@ test('removes passkeys from the path, query and user info, and changes nothing e
 test('substitutes the personal URL for a tracker that has one', () => {
   const personalUrls = [`https://t.example/t/${SKEP_PASSKEY}/announce`, 'udp://other.example:1/announce']
   const tiers = [['https://t.example/announce', 'udp://t.example:6969/announce'], ['udp://b.example:1']]
-  assert.deepEqual(withPersonalUrls(tiers, personalUrls), [[personalUrls[0], 'udp://t.example:6969/announce'], tiers[1]])
+  assert.deepEqual(withPersonalUrls(tiers, personalUrls), [
+    [personalUrls[0], 'udp://t.example:6969/announce'],
+    tiers[1],
+  ])
 })
 
 test('a URL is shareable only if nothing but a Skep passkey can be personal in it', () => {

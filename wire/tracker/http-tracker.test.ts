@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
+import { formatIPv6, parseIPv6 } from '../net/ip.ts'
 import {
   type AnnounceReply,
   announceQuery,
@@ -18,7 +19,6 @@ import {
   strictAnnounceReply,
   strictScrapeReply,
 } from './http-tracker.ts'
-import { formatIPv6, parseIPv6 } from '../net/ip.ts'
 
 const bytes = (text: string) => Uint8Array.from([...text], (c: string) => c.charCodeAt(0))
 const ip = fc.oneof(

@@ -11,7 +11,7 @@ import {
   encode,
   latin1,
 } from '../bittorrent/bencode.ts'
-import { decodePeers, encodePeers, completePeers } from '../bittorrent/compact.ts'
+import { completePeers, decodePeers, encodePeers } from '../bittorrent/compact.ts'
 import { formatIPv4, formatIPv6, parseIPv6 } from '../net/ip.ts'
 
 /** Limits for decoding a response. They easily allow 1,000 peers of each address family. */

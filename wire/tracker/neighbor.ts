@@ -23,8 +23,8 @@
 //   name       the replica's name
 
 import { decode, encode } from '../bittorrent/bencode.ts'
-import { HEAD_BYTES, kindOf, listOf, NEIGHBOR, textOf, writeHead } from './discovery.ts'
 import { parseIPv4, parseIPv6 } from '../net/ip.ts'
+import { HEAD_BYTES, kindOf, listOf, NEIGHBOR, textOf, writeHead } from './discovery.ts'
 
 const CLUSTER_BYTES = 16
 const KEY_ID_OFFSET = 24

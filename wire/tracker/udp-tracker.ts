@@ -1,21 +1,22 @@
 // The UDP tracker protocol (BEP 15) and its options (BEP 41): constants, and a simple codec for clients and
-// tests. The tracker's fast path (tracker/frontend/udp/protocol/packet.ts) has its own parser. Decoding never throws.
+// tests. The tracker's fast path (tracker/frontend/udp/protocol/packet.ts) has its own parser. Decoding never
+// throws.
 //
 // Requests, as offset, field and size in bytes (big-endian):
 //   connect   0 magic 8, 8 action 4, 12 transaction_id 4 (16 bytes)
 //   announce  0 connection_id 8, 8 action 4, 12 transaction_id 4, 16 info_hash 20, 36 peer_id 20,
-//             56 downloaded 8, 64 left 8, 72 uploaded 8, 80 event 4, 84 IP address 4, 88 key 4,
-//             92 num_want 4, 96 port 2 (98 bytes, followed by options)
+// 56 downloaded 8, 64 left 8, 72 uploaded 8, 80 event 4, 84 IP address 4, 88 key 4, 92 num_want 4, 96 port 2
+// (98 bytes, followed by options)
 //   scrape    0 connection_id 8, 8 action 4, 12 transaction_id 4, 16 info_hash 20 each
 //
 // Responses:
 //   connect   0 action 4, 4 transaction_id 4, 8 connection_id 8 (16 bytes)
 //   announce  0 action 4, 4 transaction_id 4, 8 interval 4, 12 leechers 4, 16 seeders 4,
-//             20 peers, 6 or 18 each
+// 20 peers, 6 or 18 each
 //   scrape    0 action 4, 4 transaction_id 4, 8 (seeders 4, completed 4, leechers 4) each
 //   error     0 action 4, 4 transaction_id 4, 8 message
 
-import { decodePeers, encodePeers, type Peer, completePeers } from '../bittorrent/compact.ts'
+import { completePeers, decodePeers, encodePeers, type Peer } from '../bittorrent/compact.ts'
 
 export const CONNECT = 0
 export const ANNOUNCE = 1

@@ -40,7 +40,12 @@ test('treats left=0 as a seeder and an unknown `left` as a leecher', () => {
 })
 
 test('accepts at most ten offers and drops invalid ones', () => {
-  const invalid = [null, {}, { ...offer(1), offer_id: 5 }, { ...offer(1), offer: { type: 'answer', sdp: 'x' } }]
+  const invalid = [
+    null,
+    {},
+    { ...offer(1), offer_id: 5 },
+    { ...offer(1), offer: { type: 'answer', sdp: 'x' } },
+  ]
   const many = Array.from({ length: 30 }, (_, i) => offer(i))
   const offersOf = (offers: unknown): number =>
     (read({ ...announce, offers }) as unknown as { offers: [] }).offers.length

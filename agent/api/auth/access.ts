@@ -85,7 +85,12 @@ export class Access {
    * Verifies a media signature and returns the user or device it was issued to. Returns null if it is invalid
    * or expired, or if the device has been revoked.
    */
-  verifyMediaSignature(fileRef: MediaFileRef, expiresAt: number, signature: string, nowMs: number): Principal | null {
+  verifyMediaSignature(
+    fileRef: MediaFileRef,
+    expiresAt: number,
+    signature: string,
+    nowMs: number,
+  ): Principal | null {
     if (nowMs >= expiresAt) return null
     for (const principal of [LOCAL_USER, ...this.devices.principals()])
       if (secretsEqual(signature, this.signature(fileRef, expiresAt, principal))) return principal

@@ -5,8 +5,8 @@
 import { randomBytes } from 'node:crypto'
 import type { DeviceRow } from '@skep/wire/agent/control.ts'
 import type { PairingRefusal, PairingReply, PairingRequest } from '@skep/wire/agent/pairing.ts'
-import { Pairing } from './pairing.ts'
 import { CommandError } from './command-error.ts'
+import { Pairing } from './pairing.ts'
 import { secretHash } from './secrets.ts'
 
 const MAX_DEVICES = 100
@@ -139,7 +139,10 @@ export class Devices {
     const seen = (change: number): void => {
       principal.connections += change
       principal.stored = { ...principal.stored, seenAt: now() }
-      if (principal.stored.seenAt - principal.savedAt < LAST_SEEN_SAVE_INTERVAL_MS || principal.revoked.aborted)
+      if (
+        principal.stored.seenAt - principal.savedAt < LAST_SEEN_SAVE_INTERVAL_MS ||
+        principal.revoked.aborted
+      )
         return
       principal.savedAt = principal.stored.seenAt
       // On failure the time stays in memory and is written by the next save.
@@ -152,7 +155,14 @@ export class Devices {
   rows(caller: Principal): DeviceRow[] {
     return [...this.devices.values()].map((device) => {
       const { name, pairedBy, pairedAt, seenAt } = device.stored
-      return { name, pairedBy, pairedAt, seenAt, connected: device.connections > 0, current: device === caller }
+      return {
+        name,
+        pairedBy,
+        pairedAt,
+        seenAt,
+        connected: device.connections > 0,
+        current: device === caller,
+      }
     })
   }
 
@@ -164,7 +174,8 @@ export class Devices {
     if (!this.devices.has(name)) throw new CommandError('unknown', `unknown device ${name}`)
     const revokedNames = [name]
     for (const each of revokedNames) {
-      for (const { stored } of this.devices.values()) if (stored.pairedBy === each) revokedNames.push(stored.name)
+      for (const { stored } of this.devices.values())
+        if (stored.pairedBy === each) revokedNames.push(stored.name)
       this.pairing.invalidateIssuedBy(each)
     }
     for (const each of revokedNames) {

@@ -2,7 +2,12 @@
 // five wrong attempts. Only a client that presents the correct code learns that it is used or expired.
 
 import { randomBytes } from 'node:crypto'
-import { CODE_CHARACTERS, type PairingRefusal, pairingCode, readPairingCode } from '@skep/wire/agent/pairing.ts'
+import {
+  CODE_CHARACTERS,
+  type PairingRefusal,
+  pairingCode,
+  readPairingCode,
+} from '@skep/wire/agent/pairing.ts'
 import { secretsEqual } from './secrets.ts'
 
 /** Lifetime of a pairing code, in milliseconds. */

@@ -149,7 +149,9 @@ class RunningDht implements Dht {
     const toBootstrap = this.familyNodes.filter(({ node }) => node.needsBootstrap)
     this.bootstrapAt = now + this.bootstrapRetryMs
     this.bootstrapRetryMs =
-      toBootstrap.length === 0 ? BOOTSTRAP_RETRY_MS : Math.min(this.bootstrapRetryMs * 2, MAX_BOOTSTRAP_RETRY_MS)
+      toBootstrap.length === 0
+        ? BOOTSTRAP_RETRY_MS
+        : Math.min(this.bootstrapRetryMs * 2, MAX_BOOTSTRAP_RETRY_MS)
     if (toBootstrap.length === 0) return
     const found = await Promise.all(this.options.bootstrap.map(resolve))
     if (this.closed) return
@@ -200,7 +202,9 @@ class RunningDht implements Dht {
   addNode(address: string, port: number): void {
     if (this.closed) return
     const family = address.includes(':') ? 6 : 4
-    this.familyNodes.find((familyNode) => familyNode.family === family)?.node.addNode({ address, port }, performance.now())
+    this.familyNodes
+      .find((familyNode) => familyNode.family === family)
+      ?.node.addNode({ address, port }, performance.now())
   }
 
   view(): DhtView {
@@ -216,7 +220,9 @@ class RunningDht implements Dht {
     const now = performance.now()
     const viewOf = (family: Family) => {
       const node = this.familyNodes.find((familyNode) => familyNode.family === family)?.node
-      return node === undefined ? null : { id: node.id, nodes: node.closestNodes(node.id, MAX_SAVED_NODES, now) }
+      return node === undefined
+        ? null
+        : { id: node.id, nodes: node.closestNodes(node.id, MAX_SAVED_NODES, now) }
     }
     return writeSaved({ 4: viewOf(4), 6: viewOf(6) })
   }

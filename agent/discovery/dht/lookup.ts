@@ -73,7 +73,8 @@ export class Lookup {
     for (const candidate of this.candidates) {
       const { state, hasValidId, id, queriedAt } = candidate
       if (id !== null) {
-        if (hasValidId && (state === 'responded' || (state === 'queried' && now - queriedAt < SLOW_MS))) valid++
+        if (hasValidId && (state === 'responded' || (state === 'queried' && now - queriedAt < SLOW_MS)))
+          valid++
         if (!hasValidId && ++invalid > MAX_INVALID_ID_NODES) continue
       }
       if (state === 'new') return candidate
@@ -113,7 +114,16 @@ export class Lookup {
     const same = this.candidates.filter((other) => other.subnet === subnet && other.state !== 'timed-out')
     if (same.length >= MAX_PER_SUBNET && !isLocal(address)) return
     const hasValidId = id === null || isValidNodeId(address, id)
-    const candidate: Candidate = { id, address, port, hasValidId, subnet, state: 'new', queriedAt: 0, token: null }
+    const candidate: Candidate = {
+      id,
+      address,
+      port,
+      hasValidId,
+      subnet,
+      state: 'new',
+      queriedAt: 0,
+      token: null,
+    }
     let at = this.candidates.length
     while (at > 0 && this.isNearer(candidate, this.candidates[at - 1]!)) at--
     if (at >= MAX_CANDIDATES) return
@@ -136,6 +146,8 @@ export class Lookup {
     const withToken = this.candidates.filter(
       ({ id, state, token }) => id !== null && state === 'responded' && token,
     )
-    return [...new Set([...withToken.slice(0, K), ...withToken.filter(({ hasValidId }) => hasValidId).slice(0, K)])]
+    return [
+      ...new Set([...withToken.slice(0, K), ...withToken.filter(({ hasValidId }) => hasValidId).slice(0, K)]),
+    ]
   }
 }

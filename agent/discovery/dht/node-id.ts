@@ -82,7 +82,8 @@ export function isUnicast(address: string): boolean {
  * True if a host at `from` may exchange the address `to` with us. Local addresses are exchanged only with
  * local hosts.
  */
-export const mayReferTo = (from: string, to: string): boolean => isUnicast(to) && (!isLocal(to) || isLocal(from))
+export const mayReferTo = (from: string, to: string): boolean =>
+  isUnicast(to) && (!isLocal(to) || isLocal(from))
 
 /**
  * Returns a key for the address's /24 (IPv4) or /64 (IPv6). Limits apply per subnet because one attacker can

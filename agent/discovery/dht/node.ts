@@ -18,9 +18,9 @@ import {
   NODE_ID_BYTES,
   type NodeInfo,
 } from '@skep/wire/bittorrent/dht.ts'
-import { type Candidate, Lookup } from './lookup.ts'
-import { isUnicast, isValidNodeId, nodeIdFor, mayReferTo, subnetOf } from './node-id.ts'
 import { ExternalAddressVotes } from './external-address.ts'
+import { type Candidate, Lookup } from './lookup.ts'
+import { isUnicast, isValidNodeId, mayReferTo, nodeIdFor, subnetOf } from './node-id.ts'
 import { QueryRateLimiter } from './rate-limit.ts'
 import { PeerStore } from './store.ts'
 import { K, keyOf, Table } from './table.ts'
@@ -280,7 +280,12 @@ export class Node {
     if (this.running.has(running)) this.advance(running, now)
   }
 
-  private reportPeers({ seen }: RunningLookup, search: Search, from: Endpoint, peers: readonly Endpoint[]): void {
+  private reportPeers(
+    { seen }: RunningLookup,
+    search: Search,
+    from: Endpoint,
+    peers: readonly Endpoint[],
+  ): void {
     const fresh = this.reachable(peers.slice(0, MAX_PEERS_PER_RESPONSE), from).filter((peer) => {
       const key = keyOf(peer)
       if (seen.size >= MAX_PEERS_PER_SEARCH || seen.has(key)) return false
@@ -397,7 +402,8 @@ export class Node {
       response === null ? encodeDhtError(transaction, 203) : encodeDhtResponse(transaction, response, from),
       from,
     )
-    if (readOnly || !this.table.recordQuery({ id, ...from }, now) || this.newNodePings >= MAX_NEWCOMER_PINGS) return
+    if (readOnly || !this.table.recordQuery({ id, ...from }, now) || this.newNodePings >= MAX_NEWCOMER_PINGS)
+      return
     this.newNodePings++
     this.sendQuery({ method: 'ping' }, from, () => this.newNodePings--, now)
   }

@@ -3,7 +3,13 @@
 // ignored, and a saved node must respond before it is used.
 
 import { decode, encode } from '@skep/wire/bittorrent/bencode.ts'
-import { type Family, NODE_ID_BYTES, type NodeInfo, readNodes, writeNodes } from '@skep/wire/bittorrent/dht.ts'
+import {
+  type Family,
+  NODE_ID_BYTES,
+  type NodeInfo,
+  readNodes,
+  writeNodes,
+} from '@skep/wire/bittorrent/dht.ts'
 
 /** Maximum number of nodes saved per address family. All of them are pinged at the next start. */
 export const MAX_SAVED_NODES = 128

@@ -161,7 +161,8 @@ export class Table {
   nextBucketToRefresh(now: number): number | null {
     const found = this.buckets.findIndex(
       ({ nodes, refreshedAt }, shared) =>
-        now - refreshedAt >= FRESH_MS && nodes.filter(({ hasValidId }) => hasValidId).length < bucketCapacity(shared),
+        now - refreshedAt >= FRESH_MS &&
+        nodes.filter(({ hasValidId }) => hasValidId).length < bucketCapacity(shared),
     )
     if (found < 0) return null
     this.buckets[found]!.refreshedAt = now
@@ -187,9 +188,12 @@ export class Table {
     }
     if (bucket.nodes.length >= bucketCapacity(commonBits(this.id, node.id))) {
       const worse =
-        bucket.nodes.find(isBad) ?? (node.hasValidId ? bucket.nodes.find(({ hasValidId }) => !hasValidId) : undefined)
+        bucket.nodes.find(isBad) ??
+        (node.hasValidId ? bucket.nodes.find(({ hasValidId }) => !hasValidId) : undefined)
       if (worse === undefined) {
-        bucket.replacements = bucket.replacements.filter(({ subnet }) => subnet !== node.subnet || isLocal(node.address))
+        bucket.replacements = bucket.replacements.filter(
+          ({ subnet }) => subnet !== node.subnet || isLocal(node.address),
+        )
         bucket.replacements.push(node)
         if (bucket.replacements.length > MAX_REPLACEMENTS) bucket.replacements.shift()
         return

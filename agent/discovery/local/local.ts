@@ -12,8 +12,8 @@ import {
   LSD_PORT,
 } from '@skep/wire/bittorrent/lsd.ts'
 import { isNeighbor } from '../address-policy.ts'
-import { LsdSchedule } from './schedule.ts'
 import { currentLinks, type Group, interfaceOf, type Link, MulticastSenders } from './multicast-sockets.ts'
+import { LsdSchedule } from './schedule.ts'
 
 /** Interval for checking due announces and network interfaces, in milliseconds. */
 const TICK_MS = 5000

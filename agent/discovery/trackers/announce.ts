@@ -4,9 +4,14 @@
 // Tracker and peer addresses are subject to the SSRF policy in reach.ts.
 
 import type { Agent } from 'node:http'
-import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
-import { announceQuery, decodeAnnounceReply, externalIpText, REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
+import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
+import {
+  announceQuery,
+  decodeAnnounceReply,
+  externalIpText,
+  REPLY_LIMITS,
+} from '@skep/wire/tracker/http-tracker.ts'
 import { applyTrackerRecord } from '@skep/wire/tracker/tracker-records.ts'
 import {
   EVENT_COMPLETED,
@@ -16,8 +21,8 @@ import {
   encodeRequest,
   type Request,
 } from '@skep/wire/tracker/udp-tracker.ts'
+import { type AddressPolicy, hostPortOf, mayReferTo } from '../address-policy.ts'
 import { type Fetched, fetchWithLimits } from '../fetch.ts'
-import { hostPortOf, mayReferTo, type AddressPolicy } from '../address-policy.ts'
 import type { TrackerRecords } from '../tracker-records.ts'
 import type { TrackerHosts } from './hosts.ts'
 import type { PeerNames } from './peer-names.ts'
@@ -88,7 +93,8 @@ export const signerFor = (
   url: string,
   isPrivate: boolean,
 ): Signer | null =>
-  skepPasskeyOf(url) === null && ((isPrivate && signer?.forPrivate) || addressPolicy.isAllowlisted(hostPortOf(url)!))
+  skepPasskeyOf(url) === null &&
+  ((isPrivate && signer?.forPrivate) || addressPolicy.isAllowlisted(hostPortOf(url)!))
     ? signer
     : null
 
@@ -122,7 +128,8 @@ async function announceAt(context: AnnounceContext, params: SignedAnnounce): Pro
   const { addresses } = resolved
   if (params.signal.aborted) return { kind: 'silent', reason: 'canceled' }
   // Only for UDP: unrelated HTTP trackers often share the address of one reverse proxy.
-  if (isUdp(params.url)) for (const address of addresses) context.hosts.markSameTracker(hostPort.host, address)
+  if (isUdp(params.url))
+    for (const address of addresses) context.hosts.markSameTracker(hostPort.host, address)
   const families = ([4, 6] as const).filter((one) => addresses.some((a) => a.includes(':') === (one === 6)))
   const one = isUdp(params.url) ? announceUdp : announceHttp
   const replies = params.infoHashes.flatMap((infoHash) =>
@@ -179,7 +186,8 @@ function announceUdp(
   const { promise, resolve } = Promise.withResolvers<Reply>()
   const cancel = context.udp.send({
     endpoints: target.addresses.map((address) => ({ address, port: target.port })),
-    buildRequest: (connectionId, transactionId) => requestOf(context, params, target, connectionId, transactionId),
+    buildRequest: (connectionId, transactionId) =>
+      requestOf(context, params, target, connectionId, transactionId),
     done(outcome) {
       if (outcome.kind === 'error')
         resolve({ kind: 'refused', reason: sanitize(outcome.message), retrySeconds: null })
@@ -239,7 +247,13 @@ async function announceHttp(
   const id = trackerIds.get(targetKey)
   const announce = `${withoutFragment}${withoutFragment.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
   const fetched = await fetchWithLimits(params.signer?.url(announce) ?? announce, {
-    ...{ addressPolicy: context.addressPolicy, agents: context.agents, family, signal, timeoutMs: HTTP_TIMEOUT_MS },
+    ...{
+      addressPolicy: context.addressPolicy,
+      agents: context.agents,
+      family,
+      signal,
+      timeoutMs: HTTP_TIMEOUT_MS,
+    },
     ...{ maxBytes: REPLY_LIMITS.bytes, headers: { 'user-agent': context.userAgent } },
   })
   if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }

@@ -1,8 +1,8 @@
 // Resolves peers that a tracker lists by host name, which BEP 3 allows in the dictionary format.
 
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
-import { createDnsCache, type Lookup } from '../resolver.ts'
 import { mayReferTo } from '../address-policy.ts'
+import { createDnsCache, type Lookup } from '../resolver.ts'
 
 /** Names beyond these limits are dropped; the next announce brings them again. */
 const MAX_PER_RESPONSE = 32

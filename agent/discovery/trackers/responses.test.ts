@@ -17,7 +17,12 @@ const PEER = { address: '127.0.0.1', port: 7001 }
 
 /** Announces to `url`. Resolves with the first peers, or rejects with the error that the user would see. */
 function peersFrom(t: TestContext, url: string): Promise<readonly Peer[]> {
-  const trackers = openTrackers({ addressPolicy: newAddressPolicy([url]), key: 1, port: () => 7002, userAgent: 'Skep/test' })
+  const trackers = openTrackers({
+    addressPolicy: newAddressPolicy([url]),
+    key: 1,
+    port: () => 7002,
+    userAgent: 'Skep/test',
+  })
   t.after(() => trackers.stop())
   return new Promise((onPeers, reject) => {
     const torrent = trackers.add({

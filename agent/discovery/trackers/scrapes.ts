@@ -3,8 +3,8 @@
 // used.
 
 import { decodeScrapeReply, scrapeQuery, scrapeUrl } from '@skep/wire/tracker/http-tracker.ts'
-import { fetchWithLimits } from '../fetch.ts'
 import { hostPortOf } from '../address-policy.ts'
+import { fetchWithLimits } from '../fetch.ts'
 import { type AnnounceContext, signerFor, trackerUrlError } from './announce.ts'
 
 const SCRAPE_INTERVAL_MS = 30 * 60_000
@@ -75,7 +75,9 @@ export class Scrapes {
   private async scrapeBatch(url: string, torrents: readonly ScrapeEntry[]): Promise<void> {
     for (const entry of torrents) entry.dueMs = Number.POSITIVE_INFINITY
     const infoHashes = torrents.map(({ infoHash }) => infoHash)
-    const counts = await (/^udp:/i.test(url) ? this.scrapeUdp(url, infoHashes) : this.scrapeHttp(url, infoHashes))
+    const counts = await (/^udp:/i.test(url)
+      ? this.scrapeUdp(url, infoHashes)
+      : this.scrapeHttp(url, infoHashes))
     if (this.stopping.signal.aborted) return
     for (const [i, entry] of torrents.entries()) {
       const result = counts?.[i]
@@ -95,7 +97,12 @@ export class Scrapes {
     return await new Promise((resolve) => {
       this.context.udp.send({
         endpoints: resolved.addresses.map((address) => ({ address, port: hostPort.port })),
-        buildRequest: (connectionId, transactionId) => ({ kind: 'scrape', connectionId, transactionId, infoHashes }),
+        buildRequest: (connectionId, transactionId) => ({
+          kind: 'scrape',
+          connectionId,
+          transactionId,
+          infoHashes,
+        }),
         done: (outcome) =>
           resolve(
             outcome.kind === 'success' && outcome.response.kind === 'scrape' ? outcome.response.counts : null,

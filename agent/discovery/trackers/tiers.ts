@@ -140,11 +140,16 @@ export class Tiers {
       tracker.state = 'queued'
       // Many trackers count a download only if `completed` arrives before they see the peer as a seeder.
       const first = this.completion === 'pending' ? 'completed' : 'started'
-      announces.push({ tracker, event: !tracker.isRegistered ? first : tracker.needsCompleted ? 'completed' : '' })
+      announces.push({
+        tracker,
+        event: !tracker.isRegistered ? first : tracker.needsCompleted ? 'completed' : '',
+      })
     }
-    for (const tracker of this.trackers) if (tracker.needsCompleted && tracker.state === 'working') enqueue(tracker)
+    for (const tracker of this.trackers)
+      if (tracker.needsCompleted && tracker.state === 'working') enqueue(tracker)
     for (const tracker of this.walk(nowMs, stats))
-      if (tracker.state !== 'queued' && tracker.state !== 'announcing' && tracker.dueMs <= nowMs) enqueue(tracker)
+      if (tracker.state !== 'queued' && tracker.state !== 'announcing' && tracker.dueMs <= nowMs)
+        enqueue(tracker)
     return announces
   }
 
@@ -174,12 +179,19 @@ export class Tiers {
     const minIntervalMs = Math.min(DAY_MS, Math.max(MIN_INTERVAL_MS, (reply.minIntervalSeconds ?? 0) * 1000))
     const intervalMs = Math.max(minIntervalMs, Math.min(DAY_MS, reply.intervalSeconds * 1000))
     Object.assign(tracker, {
-      ...{ state: 'working', failures: 0, isRegistered: true, message: reply.warning, lastEndpoint: reply.from },
+      ...{
+        state: 'working',
+        failures: 0,
+        isRegistered: true,
+        message: reply.warning,
+        lastEndpoint: reply.from,
+      },
       ...{ seeders: reply.seeders, leechers: reply.leechers, peersCount: reply.peersCount },
     })
     // If peers are needed and none were returned, re-announce after `min interval`.
     const retryEarly = returnedNoPeers(tracker, stats) && reply.minIntervalSeconds !== null
-    tracker.dueMs = tracker.announcedAtMs + (retryEarly ? minIntervalMs : intervalMs) * (1 + this.randomUnit() * JITTER)
+    tracker.dueMs =
+      tracker.announcedAtMs + (retryEarly ? minIntervalMs : intervalMs) * (1 + this.randomUnit() * JITTER)
     tracker.earliestMs =
       tracker.announcedAtMs +
       (reply.minIntervalSeconds === null ? Math.min(intervalMs, DEFAULT_MIN_INTERVAL_MS) : minIntervalMs)
@@ -232,7 +244,10 @@ export class Tiers {
   /** True if every tracker is unusable, failing, or returned no peers although peers are needed. */
   isFailing(stats: AnnounceStats): boolean {
     return this.trackers.every(
-      (tracker) => tracker.state === 'unusable' || tracker.failures > 0 || (tracker.isRegistered && returnedNoPeers(tracker, stats)),
+      (tracker) =>
+        tracker.state === 'unusable' ||
+        tracker.failures > 0 ||
+        (tracker.isRegistered && returnedNoPeers(tracker, stats)),
     )
   }
 
@@ -240,7 +255,10 @@ export class Tiers {
   endSession(): Tracker[] {
     const toNotify = this.trackers
       .filter(({ isRegistered, state }) => isRegistered || state === 'announcing')
-      .map((tracker) => ({ ...tracker, needsCompleted: tracker.needsCompleted || this.completion === 'pending' }))
+      .map((tracker) => ({
+        ...tracker,
+        needsCompleted: tracker.needsCompleted || this.completion === 'pending',
+      }))
     for (const tracker of this.trackers) {
       tracker.isRegistered = tracker.needsCompleted = false
       if (tracker.state === 'unusable' || tracker.state === 'failing') continue
@@ -259,13 +277,21 @@ export class Tiers {
     for (const tracker of this.trackers) {
       if (tracker.state === 'unusable') continue
       // A different tracker may know other peers, but a replica or a tracker of the same tier will not.
-      if (withoutPeers.some((emptyTracker) => emptyTracker.tier === tracker.tier || this.shared.isSameTracker(emptyTracker.url, tracker.url)))
+      if (
+        withoutPeers.some(
+          (emptyTracker) =>
+            emptyTracker.tier === tracker.tier || this.shared.isSameTracker(emptyTracker.url, tracker.url),
+        )
+      )
         continue
       yield tracker
       if (tracker.state === 'working') {
         if (this.isPrivate || !returnedNoPeers(tracker, stats)) return
         withoutPeers.push(tracker)
-      } else if (tracker.failures === 0 && (tracker.state !== 'announcing' || nowMs < this.failoverAtMs(tracker)))
+      } else if (
+        tracker.failures === 0 &&
+        (tracker.state !== 'announcing' || nowMs < this.failoverAtMs(tracker))
+      )
         return
     }
   }

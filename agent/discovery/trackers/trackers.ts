@@ -6,8 +6,8 @@
 import { Agent } from 'node:http'
 import { Agent as SecureAgent } from 'node:https'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
+import { type AddressPolicy, hostPortOf } from '../address-policy.ts'
 import { watchNetworkChanges } from '../network-changes.ts'
-import { hostPortOf, type AddressPolicy } from '../address-policy.ts'
 import { TrackerRecords } from '../tracker-records.ts'
 import { type AnnounceContext, announce, isUdp, trackerUrlError } from './announce.ts'
 import { type StoppingSession, StoppingSessions } from './announce-order.ts'
@@ -179,7 +179,10 @@ export function openTrackers(options: TrackersOptions): Trackers {
     async stop() {
       scrapes.stop()
       stopWatchingNetwork()
-      await withTimeout(STOPPED_TIMEOUT_MS, Promise.all([...torrents].map((torrent) => torrent.stopForExit())))
+      await withTimeout(
+        STOPPED_TIMEOUT_MS,
+        Promise.all([...torrents].map((torrent) => torrent.stopForExit())),
+      )
       for (const torrent of torrents) torrent.abort()
       udp.close()
       records.stop()
@@ -286,7 +289,9 @@ class Torrent implements TorrentTrackers {
     })
     // Any other tracker may be a replica with the same swarm, so all of them wait for a short time.
     const grace = Promise.all(
-      stops.map(({ tracker, done }) => withTimeout(tracker.isRegistered ? STOPPED_TIMEOUT_MS : UNRESPONSIVE_MS, done)),
+      stops.map(({ tracker, done }) =>
+        withTimeout(tracker.isRegistered ? STOPPED_TIMEOUT_MS : UNRESPONSIVE_MS, done),
+      ),
     )
     const departure: StoppingSession = {
       acknowledged: this.acknowledged,
@@ -328,7 +333,9 @@ class Torrent implements TorrentTrackers {
     const urls = [...new Set([url, ...others])].slice(0, MAX_STOPPED_ATTEMPTS)
     const timeoutMs = Math.ceil(STOPPED_TIMEOUT_MS / urls.length)
     for (const next of urls) {
-      await new Promise<void>((resolve) => this.shared.pacer.schedule(trackerOrigin(next), 'leaving', resolve))
+      await new Promise<void>((resolve) =>
+        this.shared.pacer.schedule(trackerOrigin(next), 'leaving', resolve),
+      )
       // A later session may have announced to the other trackers by now.
       if (this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)) return
       const stopped = this.send(next, 'stopped', stats)
@@ -379,7 +386,10 @@ class Torrent implements TorrentTrackers {
     return [...ownTrackers.trackers, ...extraTiers.trackers].map((tracker, i) => {
       const { url, tier, state, message, lastEndpoint, seeders, leechers, dueMs } = tracker
       return {
-        ...{ tracker: trackerOrigin(url), tier: i < ownTrackers.trackers.length ? tier : firstExtraTier + tier },
+        ...{
+          tracker: trackerOrigin(url),
+          tier: i < ownTrackers.trackers.length ? tier : firstExtraTier + tier,
+        },
         ...{ state, message, lastEndpoint, seeders, leechers },
         nextMs:
           state === 'working' || (state === 'failing' && dueMs < 1e15) ? Math.max(0, dueMs - nowMs) : null,
@@ -394,9 +404,13 @@ class Torrent implements TorrentTrackers {
     const stats = this.options.stats()
     for (const tiers of this.lists)
       for (const announce of tiers.takeDue(nowMs, stats))
-        this.shared.pacer.schedule(trackerOrigin(announce.tracker.url), stats.left > 0 ? 'leecher' : 'seeder', () => {
-          if (this.phase === 'running') void this.runAnnounce(tiers, announce)
-        })
+        this.shared.pacer.schedule(
+          trackerOrigin(announce.tracker.url),
+          stats.left > 0 ? 'leecher' : 'seeder',
+          () => {
+            if (this.phase === 'running') void this.runAnnounce(tiers, announce)
+          },
+        )
     // An announce that was sent synchronously has re-entered this method and set a timer.
     clearTimeout(this.timer)
     const nextMs = Math.min(...this.lists.map((tiers) => tiers.nextMs(nowMs, stats)))
@@ -409,7 +423,8 @@ class Torrent implements TorrentTrackers {
     const { url, isRegistered } = announce.tracker
     tiers.recordSent(announce.tracker, performance.now())
     this.tick()
-    for (const departure of this.shared.stoppingSessions.sharingInfoHash(this.options.infoHashes)) await departure.whenCleared(url)
+    for (const departure of this.shared.stoppingSessions.sharingInfoHash(this.options.infoHashes))
+      await departure.whenCleared(url)
     if (this.phase !== 'running') return
     const isRepeat = announce.event === 'completed' && this.acknowledged.has(url)
     const event = !isRepeat ? announce.event : isRegistered ? '' : 'started'
@@ -425,7 +440,10 @@ class Torrent implements TorrentTrackers {
     const { infoHashes, peerId, onPeers, onCompletedAcknowledged } = this.options
     let trackerIds = this.trackerIds.get(url)
     if (trackerIds === undefined) this.trackerIds.set(url, (trackerIds = new Map()))
-    const slowTimer = setTimeout(() => context.hosts.setUnresponsive(trackerOrigin(url), true), UNRESPONSIVE_MS)
+    const slowTimer = setTimeout(
+      () => context.hosts.setUnresponsive(trackerOrigin(url), true),
+      UNRESPONSIVE_MS,
+    )
     const cancel = new AbortController()
     const requests: Promise<unknown>[] = []
     const reply = announce(context, {

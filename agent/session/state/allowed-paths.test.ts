@@ -31,7 +31,9 @@ test('accepts only paths that resolve to a location inside the allowed directori
 
   const { entries } = await allowedPaths.browse(downloads)
   assert.deepEqual(entries, [{ name: 'there', folder: true, sizeBytes: 0 }])
-  assert.deepEqual((await allowedPaths.browse(shared)).entries, [{ name: 'film', folder: false, sizeBytes: 4 }])
+  assert.deepEqual((await allowedPaths.browse(shared)).entries, [
+    { name: 'film', folder: false, sizeBytes: 4 },
+  ])
   assert.deepEqual((await allowedPaths.browse(undefined)).entries.length, 2)
   await assert.rejects(allowedPaths.browse(top), CommandError)
 })

@@ -1,12 +1,12 @@
 // The user's priorities and limits for a torrent's files and peers. This module translates them from the
 // control protocol to the engine's terms; state-store.ts persists them.
 
-import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { FilePriority, PeerPriority } from '@skep/wire/agent/control.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { CommandError } from '../../api/auth/command-error.ts'
-import type { TorrentRecord } from './state-store.ts'
 import type { TorrentRun } from '../../engine/torrent-loop.ts'
 import type { Candidate, Rank } from '../../torrent/state/events.ts'
+import type { TorrentRecord } from './state-store.ts'
 
 const PRIORITY_VALUES: { readonly [P in FilePriority]: number } = { skip: 0, low: 1, normal: 2, high: 3 }
 const RANKS: { readonly [P in PeerPriority]: Rank } = {
@@ -62,8 +62,13 @@ export function candidateOf(peer: string): Candidate {
 }
 
 /** Returns the engine's priority (0 to 3) for each file, or null if all are normal. */
-export const wantedFiles = ({ files }: Contents, overrides: TorrentRecord['files']): readonly number[] | null =>
-  Object.keys(overrides).length === 0 ? null : files.map((_, file) => PRIORITY_VALUES[overrides[file] ?? 'normal'])
+export const wantedFiles = (
+  { files }: Contents,
+  overrides: TorrentRecord['files'],
+): readonly number[] | null =>
+  Object.keys(overrides).length === 0
+    ? null
+    : files.map((_, file) => PRIORITY_VALUES[overrides[file] ?? 'normal'])
 
 type FilePriorityChange = { readonly file: number; readonly priority: FilePriority }
 
@@ -96,7 +101,8 @@ export const visibleFiles = ({ files }: Contents): readonly number[] =>
 /** Returns the total size of the files that are not skipped, excluding pad files. */
 export const wantedBytes = ({ files }: Contents, overrides: TorrentRecord['files']): number =>
   files.reduce(
-    (sum, { lengthBytes, padding }, file) => (padding || overrides[file] === 'skip' ? sum : sum + lengthBytes),
+    (sum, { lengthBytes, padding }, file) =>
+      padding || overrides[file] === 'skip' ? sum : sum + lengthBytes,
     0,
   )
 
@@ -119,5 +125,6 @@ export function applyPeerSettings(
 /** Applies the saved sequential mode and peer settings to a torrent that is starting. */
 export function applySavedSettings(run: TorrentRun, priorities: TorrentRecord): void {
   if (priorities.sequential) run.handleEvent({ kind: 'sequential', events: true })
-  for (const [address, settings] of Object.entries(priorities.peers)) applyPeerSettings(run, address, settings)
+  for (const [address, settings] of Object.entries(priorities.peers))
+    applyPeerSettings(run, address, settings)
 }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isScheduled, activeLimitsAt } from './speed-schedule.ts'
+import { activeLimitsAt, isScheduled } from './speed-schedule.ts'
 
 const [SUNDAY, FRIDAY, SATURDAY] = [0, 5, 6]
 const at = (hour: number, minute = 0): number => hour * 60 + minute

@@ -169,7 +169,8 @@ export class TorrentRecordStore {
             ...RECORD_DEFAULTS,
             ...JSON.parse(String(await readFileIfExists(path))),
           }
-          if (`${record.infoHash}.json` !== name) throw new Error('the file name does not match the info-hash')
+          if (`${record.infoHash}.json` !== name)
+            throw new Error('the file name does not match the info-hash')
           found.push(record)
         } catch (error) {
           onError(path, (error as Error).message)

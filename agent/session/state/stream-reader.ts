@@ -4,8 +4,8 @@
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import type { MediaFile } from '../../api/agent.ts'
 import { CommandError } from '../../api/auth/command-error.ts'
-import type { TorrentRecord } from './state-store.ts'
 import type { TorrentRun } from '../../engine/torrent-loop.ts'
+import type { TorrentRecord } from './state-store.ts'
 
 /**
  * Maximum size of one read. Reads are aligned to this size within a piece, like the chunks of the read cache.

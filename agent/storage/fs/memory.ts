@@ -69,8 +69,8 @@ export class Memory {
   }
 
   /**
-   * Allocates a chunk for incoming blocks. Returns its index, or -1 if none is available; `onMemoryAvailable` is then
-   * called later.
+   * Allocates a chunk for incoming blocks. Returns its index, or -1 if none is available; `onMemoryAvailable`
+   * is then called later.
    */
   allocate(): number {
     const chunk = this.incomingCount < this.chunksCount * MAX_SHARE ? this.find() : NONE

@@ -28,7 +28,9 @@ export function preallocator(): Preallocate | null {
     const neededBytes = lengthBytes - has.blocks * BLOCK_BYTES
     // Some file systems report no size at all.
     if (disk.blocks > 0 && neededBytes > disk.bavail * disk.bsize)
-      throw new Error(`${path} needs ${neededBytes} more bytes of disk space; free some space to continue, or skip the file`)
+      throw new Error(
+        `${path} needs ${neededBytes} more bytes of disk space; free some space to continue, or skip the file`,
+      )
     const errno = await new Promise<number>((resolve, reject) =>
       fallocate.async(file.fd, 0, lengthBytes, (error, result) => (error ? reject(error) : resolve(result))),
     )

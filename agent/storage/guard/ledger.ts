@@ -9,8 +9,8 @@ import { appendFile, open, readFile, rm } from 'node:fs/promises'
 import { isAbsolute, join, sep } from 'node:path'
 import * as v from 'valibot'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
-import type { FileStamp } from '../fs/file-state.ts'
 import { replaceFile } from '../fs/atomic-write.ts'
+import type { FileStamp } from '../fs/file-state.ts'
 
 /**
  * | role      | the file                                                    | written | `remove --data` |

@@ -3,12 +3,12 @@
 // (agent/storage/store.ts).
 
 import { Handles } from '../fs/handles.ts'
-import { HashBatcher } from '../hashing/batcher.ts'
-import { HashPool } from '../hashing/pool.ts'
 import { CHUNK_BYTES, Memory } from '../fs/memory.ts'
+import type { Preallocate } from '../fs/preallocate.ts'
 import type { Boundary } from '../guard/boundary.ts'
 import { Registry } from '../guard/registry.ts'
-import type { Preallocate } from '../fs/preallocate.ts'
+import { HashBatcher } from '../hashing/batcher.ts'
+import { HashPool } from '../hashing/pool.ts'
 
 export type DiskOptions = {
   /** Total memory for incoming blocks and the read cache, across all torrents. */

@@ -3,8 +3,8 @@
 // memory use does not depend on the piece length. The torrent core decides which blocks to accept.
 
 import { bytesOfBits, hasBit, setBit } from '../../torrent/state/bitfield.ts'
-import type { Digest } from './digest.ts'
 import { CHUNK_BYTES, type Memory } from '../fs/memory.ts'
+import type { Digest } from './digest.ts'
 
 const BLOCK_BYTES = 16 * 1024
 const BLOCKS_PER_CHUNK = CHUNK_BYTES / BLOCK_BYTES
@@ -75,8 +75,8 @@ export class PieceBuffers {
   }
 
   /**
-   * Returns the memory offset for the piece's byte at `begin`. Returns -1 if memory is full; `Memory.onMemoryAvailable`
-   * is called once there is space.
+   * Returns the memory offset for the piece's byte at `begin`. Returns -1 if memory is full;
+   * `Memory.onMemoryAvailable` is called once there is space.
    */
   offsetFor(piece: number, begin: number): number {
     const partial = this.latest?.piece === piece ? this.latest : this.partial(piece)
@@ -264,7 +264,10 @@ export class PieceBuffers {
    * Hashes the next complete chunks. Hashing incrementally keeps a large piece from blocking the event loop.
    */
   private hashAvailable(partial: PartialPiece): void {
-    while (partial.hashedChunks < partial.chunks.length && this.isChunkComplete(partial, partial.hashedChunks))
+    while (
+      partial.hashedChunks < partial.chunks.length &&
+      this.isChunkComplete(partial, partial.hashedChunks)
+    )
       partial.digest.update(this.view(partial, partial.hashedChunks++))
   }
 
@@ -304,7 +307,11 @@ export class PieceBuffers {
   /** Writes the hashed chunks of a large piece in batches and releases their memory. */
   private writeBehind(partial: PartialPiece): void {
     const { hashedChunks, writtenChunks, chunks } = partial
-    if (hashedChunks - writtenChunks < RUN_CHUNKS && (hashedChunks < chunks.length || hashedChunks === writtenChunks)) return
+    if (
+      hashedChunks - writtenChunks < RUN_CHUNKS &&
+      (hashedChunks < chunks.length || hashedChunks === writtenChunks)
+    )
+      return
     partial.writtenChunks = hashedChunks
     this.write(partial, writtenChunks, hashedChunks).then(
       () => this.freeWritten(partial),

@@ -3,8 +3,8 @@
 import { sep } from 'node:path'
 import { exists } from '../fs/file-state.ts'
 import { legacyNamesOf } from '../fs/names.ts'
-import type { Resume } from '../io/resume.ts'
 import { fullPath, type Ledger } from '../guard/ledger.ts'
+import type { Resume } from '../io/resume.ts'
 
 export type LegacyTorrent = {
   readonly root: string

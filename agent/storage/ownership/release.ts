@@ -2,9 +2,9 @@
 
 import type { KeptFile } from '../../../wire/agent/control.ts'
 import type { FileState } from '../fs/file-state.ts'
-import type { Inspection, TorrentData } from './inspect.ts'
 import { isWritable, type Ledger } from '../guard/ledger.ts'
 import type { FileUser } from '../guard/registry.ts'
+import type { Inspection, TorrentData } from './inspect.ts'
 
 export type { KeptFile }
 

@@ -1,22 +1,24 @@
 // Tracks which peers have pieces that we want. Per-peer counters are updated as pieces are announced, started
 // and finished, so the picker never searches a peer that has nothing to offer.
 
-import type { PartialPiece } from '../state/partial-piece.ts'
-import { priorityOfPieces } from '../state/priorities.ts'
 import { bytesOfBits, clearBit, hasBit, isValidBitfield, setBit } from '../state/bitfield.ts'
 import type { Effects } from '../state/events.ts'
+import type { PartialPiece } from '../state/partial-piece.ts'
 import type { Peer } from '../state/peer.ts'
+import { priorityOfPieces } from '../state/priorities.ts'
 import type { Torrent } from '../state/torrent.ts'
 
 /** True if the peer has a piece that can be started. */
 export const canStart = (t: Torrent, peer: Peer): boolean =>
   (peer.bitfield === null ? t.picker.startableCount : peer.startablePieces) > 0
 
-export const has = (peer: Peer, piece: number): boolean => peer.bitfield === null || hasBit(peer.bitfield, piece)
+export const has = (peer: Peer, piece: number): boolean =>
+  peer.bitfield === null || hasBit(peer.bitfield, piece)
 
 /** True if blocks of the partial piece may be requested from the peer. */
 export const mayJoin = (peer: Peer, partial: PartialPiece): boolean =>
-  (partial.exclusivePeer === 0 ? !peer.onParole : partial.exclusivePeer === peer.number) && has(peer, partial.piece)
+  (partial.exclusivePeer === 0 ? !peer.onParole : partial.exclusivePeer === peer.number) &&
+  has(peer, partial.piece)
 
 /**
  * True if the peer has a piece that we want. Rejected pieces still count, because losing interest would cost
@@ -84,7 +86,8 @@ export function removeAvailability(t: Torrent, peer: Peer): void {
 
 /** Updates the peers' counters when a piece can no longer be started (-1) or can be again (+1). */
 export function countStartable(t: Torrent, piece: number, delta: number): void {
-  for (const peer of t.peers.values()) if (peer.bitfield !== null && hasBit(peer.bitfield, piece)) peer.startablePieces += delta
+  for (const peer of t.peers.values())
+    if (peer.bitfield !== null && hasBit(peer.bitfield, piece)) peer.startablePieces += delta
 }
 
 /** Returns a started or lost piece to the picker. */
@@ -95,7 +98,8 @@ export function reopen(t: Torrent, piece: number): void {
 
 /** Updates the peers' counters when a piece is no longer wanted (-1) or is wanted again (+1). */
 export function countWanted(t: Torrent, piece: number, delta: number): void {
-  for (const peer of t.peers.values()) if (peer.bitfield !== null && hasBit(peer.bitfield, piece)) peer.wantedPieces += delta
+  for (const peer of t.peers.values())
+    if (peer.bitfield !== null && hasBit(peer.bitfield, piece)) peer.wantedPieces += delta
 }
 
 /** Sends `interested` or `not interested` if our interest in the peer has changed. */

@@ -6,8 +6,8 @@ import { test } from 'node:test'
 import { contentsOf } from '../../sim/world.ts'
 import type { Effects, PeerNumber } from '../state/events.ts'
 import type { Peer } from '../state/peer.ts'
-import { step } from '../step.ts'
 import { newTorrent, type Torrent } from '../state/torrent.ts'
+import { step } from '../step.ts'
 
 const PIECES = 400
 const PIECE_BYTES = 128 * 1024
@@ -34,11 +34,14 @@ class Fixture {
     const known: Partial<Effects> = {
       request: (...request) => this.pending.push(request),
       cancel: (peer, piece, begin) => {
-        this.pending = this.pending.filter((candidate) => candidate[0] !== peer || candidate[1] !== piece || candidate[2] !== begin)
+        this.pending = this.pending.filter(
+          (candidate) => candidate[0] !== peer || candidate[1] !== piece || candidate[2] !== begin,
+        )
       },
       interested: () => this.interest.push('interested'),
       notInterested: () => this.interest.push('not interested'),
-      verify: (piece) => this.deferred.push(() => this.handleEvent({ kind: 'verified', piece, ok: true, hashes: null })),
+      verify: (piece) =>
+        this.deferred.push(() => this.handleEvent({ kind: 'verified', piece, ok: true, hashes: null })),
     }
     this.effects = new Proxy(known as Effects, {
       get: (target, name) => target[name as keyof Effects] ?? (() => {}),
@@ -64,7 +67,8 @@ class Fixture {
   serveAgain(peer: PeerNumber, meanwhile: (peer: Peer) => void = () => {}): void {
     const ofPeer = this.pending.filter((candidate) => candidate[0] === peer)
     this.pending = this.pending.filter((candidate) => candidate[0] !== peer)
-    for (const [, piece, begin, length] of ofPeer) this.handleEvent({ kind: 'reject', peer, piece, begin, length })
+    for (const [, piece, begin, length] of ofPeer)
+      this.handleEvent({ kind: 'reject', peer, piece, begin, length })
     this.handleEvent({ kind: 'choke', peer })
     meanwhile(this.torrent.peers.get(peer)!)
     this.handleEvent({ kind: 'unchoke', peer })

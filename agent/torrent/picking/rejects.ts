@@ -3,9 +3,9 @@
 // have the only copy. Rejects are not penalized.
 
 import { BLOCK_BYTES } from '../state/partial-piece.ts'
-import { addPeerPiece, removePeerPiece } from './interest.ts'
 import type { Peer } from '../state/peer.ts'
 import type { Torrent } from '../state/torrent.ts'
+import { addPeerPiece, removePeerPiece } from './interest.ts'
 
 /**
  * If a peer without `reqq` rejects while this many requests are outstanding, assume that its queue is full.

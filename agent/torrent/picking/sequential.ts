@@ -1,10 +1,9 @@
 // In-order piece selection for streaming readers and sequential mode. Nothing is reserved: a peer that has
 // none of these pieces falls back to rarest-first.
 
-import type { Reader } from '../state/torrent.ts'
 import { hasBit } from '../state/bitfield.ts'
 import type { Peer } from '../state/peer.ts'
-import type { Torrent } from '../state/torrent.ts'
+import type { Reader, Torrent } from '../state/torrent.ts'
 
 /** Read-ahead window, in pieces after the first missing one. */
 const READ_AHEAD_PIECES = 64

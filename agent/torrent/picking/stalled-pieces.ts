@@ -2,11 +2,11 @@
 // could occupy all buffers and block peers that have other pieces. A piece with outstanding requests is never
 // evicted.
 
-import type { PartialPiece } from '../state/partial-piece.ts'
 import type { Effects } from '../state/events.ts'
-import { mayJoin, reopen } from './interest.ts'
+import type { PartialPiece } from '../state/partial-piece.ts'
 import type { Peer } from '../state/peer.ts'
 import type { Torrent } from '../state/torrent.ts'
+import { mayJoin, reopen } from './interest.ts'
 
 /** A piece that has received blocks is kept for this long after its last progress. */
 const STALE_MS = 10_000

@@ -2,9 +2,9 @@
 // that one HTTP response covers many pieces.
 
 import type { PartialPiece } from '../state/partial-piece.ts'
-import { canStart, has } from './interest.ts'
 import type { Peer } from '../state/peer.ts'
 import type { Torrent } from '../state/torrent.ts'
+import { canStart, has } from './interest.ts'
 
 /** The next piece of the web seed's run, or the start of a new run. `best` is the picker's own choice. */
 export function nextInRun(t: Torrent, peer: Peer, best: number): number {
@@ -20,11 +20,14 @@ export function nextInRun(t: Torrent, peer: Peer, best: number): number {
   while (isEligible(first - 1)) first--
   // Starting right behind another web seed would cut its run short.
   const before = first > 0 ? t.inFlight.get(first - 1) : null
-  return before !== null && before.startedBy !== peer.number && t.peers.get(before.startedBy)?.webSeed ? best : first
+  return before !== null && before.startedBy !== peer.number && t.peers.get(before.startedBy)?.webSeed
+    ? best
+    : first
 }
 
 /** No block of this partial piece is requested from any peer. */
-const isAbandoned = (partial: PartialPiece): boolean => partial.freeCount + partial.receivedCount === partial.blocks
+const isAbandoned = (partial: PartialPiece): boolean =>
+  partial.freeCount + partial.receivedCount === partial.blocks
 
 /**
  * Whether the web seed must get its pieces from `nextInOrder`. A new one also does while there are abandoned
@@ -44,11 +47,16 @@ export function nextInOrder(t: Torrent, peer: Peer): number {
   let nearest = piecesCount
   for (const partial of t.inFlight.open) {
     const mayContinue = partial.startedBy === peer.number || isAbandoned(partial)
-    if (mayContinue && has(peer, partial.piece) && (partial.exclusivePeer === 0 || partial.exclusivePeer === peer.number))
+    if (
+      mayContinue &&
+      has(peer, partial.piece) &&
+      (partial.exclusivePeer === 0 || partial.exclusivePeer === peer.number)
+    )
       nearest = Math.min(nearest, distance(partial.piece))
   }
   // With all buffers in use, an idle web seed must finish an abandoned piece instead.
-  const mayBegin = canStart(t, peer) && !(t.inFlight.isFull && peer.outstanding === 0 && nearest < piecesCount)
+  const mayBegin =
+    canStart(t, peer) && !(t.inFlight.isFull && peer.outstanding === 0 && nearest < piecesCount)
   for (let step = 0; mayBegin && step < nearest; step++) {
     const piece = (start + step) % piecesCount
     if (t.picker.isStartable(piece) && has(peer, piece)) return piece

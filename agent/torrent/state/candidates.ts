@@ -78,8 +78,8 @@ export class Candidates {
   }
 
   /**
-   * Adds an address. `pexSource` is the peer that reported it by PEX. Returns false if a rule or limit rejects
-   * it.
+   * Adds an address. `pexSource` is the peer that reported it by PEX. Returns false if a rule or limit
+   * rejects it.
    */
   add({ address, port }: Candidate, source: Source, seeder = false, pexSource: PeerNumber = 0): boolean {
     // Earlier versions stored pinned peers with any port of five digits.
@@ -121,7 +121,8 @@ export class Candidates {
 
   private trustsPexFrom(pexSource: PeerNumber): boolean {
     let pexStats = this.pexStats.get(pexSource)
-    if (pexStats === undefined) this.pexStats.set(pexSource, (pexStats = { stored: 0, unreachable: 0, connected: 0 }))
+    if (pexStats === undefined)
+      this.pexStats.set(pexSource, (pexStats = { stored: 0, unreachable: 0, connected: 0 }))
     return (
       pexStats.stored < MAX_PEX_ENTRIES_PER_PEER &&
       (pexStats.connected > 0 || pexStats.unreachable < MAX_UNREACHABLE_PEX_ENTRIES)
@@ -160,7 +161,8 @@ export class Candidates {
     if (this.dialing >= MAX_DIALING) return null
     let best: CandidateEntry | null = null
     for (const entry of this.known.values()) {
-      if (entry.peer !== 0 || entry.dialing || entry.notBeforeMs > nowMs || (forSeeder && entry.seeder)) continue
+      if (entry.peer !== 0 || entry.dialing || entry.notBeforeMs > nowMs || (forSeeder && entry.seeder))
+        continue
       if (best === null || score(entry) > score(best)) best = entry
     }
     if (best === null) return null
@@ -194,7 +196,8 @@ export class Candidates {
 
   private dropPexEntriesFrom(pexSource: PeerNumber): void {
     for (const entry of this.known.values())
-      if (entry.pexSource === pexSource && entry.source === 'pex' && entry.peer === 0 && !entry.dialing) this.drop(entry)
+      if (entry.pexSource === pexSource && entry.source === 'pex' && entry.peer === 0 && !entry.dialing)
+        this.drop(entry)
   }
 
   /** Records a completed handshake with the peer that listens at this address. */
@@ -263,4 +266,5 @@ export class Candidates {
   }
 }
 
-const score = (entry: CandidateEntry): number => TRUST[entry.source] - 2 * entry.failures - (entry.seeder ? 0.5 : 0)
+const score = (entry: CandidateEntry): number =>
+  TRUST[entry.source] - 2 * entry.failures - (entry.seeder ? 0.5 : 0)

@@ -1,8 +1,8 @@
 // The set of pieces being downloaded or verified. Its size is limited by the number of disk buffers, which
 // bounds the memory use of a download.
 
-import { BLOCK_BYTES, PartialPiece } from './partial-piece.ts'
 import type { PeerNumber } from './events.ts'
+import { BLOCK_BYTES, PartialPiece } from './partial-piece.ts'
 
 /** Maximum number of partial pieces regardless of buffers, to bound the cost of scanning them. */
 const MAX_IN_FLIGHT = 1024

@@ -134,7 +134,8 @@ export class PartialPiece {
    * itself.
    */
   soleRequestee(block: number, peer: PeerNumber): PeerNumber {
-    const requestee = this.receivedFrom[block] === 0 && this.duplicateFrom[block] === 0 ? this.requestedFrom[block]! : 0
+    const requestee =
+      this.receivedFrom[block] === 0 && this.duplicateFrom[block] === 0 ? this.requestedFrom[block]! : 0
     return requestee === peer ? 0 : requestee
   }
 

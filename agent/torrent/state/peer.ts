@@ -72,8 +72,8 @@ export class Peer {
   /** The allowed fast set that the peer granted us (BEP 6). */
   readonly allowedFastReceived: number[] = []
   /**
-   * Pieces that the peer rejected. They count as unavailable until `rejectedUntilMs`, and `rejectBackoffMs` is the current
-   * backoff.
+   * Pieces that the peer rejected. They count as unavailable until `rejectedUntilMs`, and `rejectBackoffMs`
+   * is the current backoff.
    */
   readonly rejectedPieces: number[] = []
   rejectedUntilMs = 0

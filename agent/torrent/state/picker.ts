@@ -63,7 +63,8 @@ export class Picker {
   }
 
   /**
-   * Rebuilds the tables with new priorities. Availability is reset, so the caller must replay it with `addAvailability`.
+   * Rebuilds the tables with new priorities. Availability is reset, so the caller must replay it with
+   * `addAvailability`.
    */
   activate(priorities: Uint8Array | null): void {
     const { count } = this

@@ -13,8 +13,8 @@ import {
   layersFrom,
   merkleRoot,
   NODE_BYTES,
-  verifyProof,
   unclesOf,
+  verifyProof,
   widthOf,
 } from '../../../wire/bittorrent/merkle.ts'
 
@@ -84,7 +84,8 @@ export class PieceRoots {
     if (layer === undefined)
       return piecesRoot && { root: piecesRoot, width: widthOf(Math.ceil(lengthBytes / LEAF_BYTES)) }
     const indexInFile = piece - offsetBytes / pieceLengthBytes
-    if (layer.nodes === null || layer.missing.has(indexInFile - (indexInFile % HASHES_PER_REQUEST))) return null
+    if (layer.nodes === null || layer.missing.has(indexInFile - (indexInFile % HASHES_PER_REQUEST)))
+      return null
     return {
       root: layer.nodes.subarray(indexInFile * NODE_BYTES, (indexInFile + 1) * NODE_BYTES),
       width: pieceLengthBytes / LEAF_BYTES,

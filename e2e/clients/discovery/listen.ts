@@ -28,4 +28,4 @@ export async function testListenMode(host: Host, folder: string): Promise<void> 
 
 /** Announces one peer per URL. Each must be returned to the other. */
 const announce = (host: Host, ...urls: readonly string[]): Promise<string> =>
-  runSkep(['announce', '--patience', '30', ...urls], { commandPrefix: host.enter })
+  runSkep(['announce', '--timeout', '30', ...urls], { commandPrefix: host.enter })

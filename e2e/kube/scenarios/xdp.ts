@@ -131,7 +131,7 @@ async function firewall(context: ScenarioContext, rules: string): Promise<void> 
 /** Asserts that exactly `wanted` nodes respond to an external announce sent to the node's address. */
 async function assertRespondingNodes(context: ScenarioContext, wanted: number, when: string): Promise<void> {
   const { nodes, nodeAddress, outside, env } = context.target.lab!
-  const command = [...outside, process.execPath, SKEP, 'announce', '--patience=5']
+  const command = [...outside, process.execPath, SKEP, 'announce', '--timeout=5']
   const all = await Promise.all(
     nodes.map((node) => runProgram([...command, `udp://${nodeAddress(node)}:${PORT}`], { env })),
   )

@@ -119,7 +119,7 @@ export class KernelLoad {
       cpuUs: spent.reduce((sum, [, us]) => sum + us, 0),
       threads: Object.fromEntries(spent.filter(([, us]) => us >= 0.01)),
       verified: this.verified,
-      faults: faultsOf(tally) + tally.fewerThanThere + others + unseen,
+      faults: faultsOf(tally) + tally.fewerThanAvailable + others + unseen,
     }
   }
 

@@ -70,11 +70,11 @@ async function run(options: Options, commandLine: string): Promise<number> {
     log(`== ${count} replicas, ${options.rate} requests per second`)
     const folder = join(options.inside!, `of-${count}`)
     mkdirSync(folder)
-    const { scenes, times, rate, keepalive: keepaliveMs } = options
+    const { scenarios, times, rate, keepalive: keepaliveMs } = options
     results.push(
       await runBenchmark({
         folder,
-        scenes,
+        scenarios,
         times,
         rate,
         keepaliveMs,

@@ -38,7 +38,7 @@ export type BenchmarkOptions = {
   readonly folder: string
   readonly hosts: readonly Host[]
   readonly sources: readonly string[]
-  readonly scenes: readonly string[]
+  readonly scenarios: readonly string[]
   readonly times: number
   /** Total requests per second over all replicas. */
   readonly rate: number
@@ -104,7 +104,7 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
     await waitUntilRecovered()
     load.start()
     await sleep(BASELINE_MS)
-    for (const name of options.scenes)
+    for (const name of options.scenarios)
       for (let time = 0; time < options.times; time++) {
         outcomes.length = 0
         const act = await one(name, { replicas, client, waitUntilRecovered, outcomes })

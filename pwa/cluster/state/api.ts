@@ -3,8 +3,8 @@
 
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import type { ClusterEvent } from '../../model/elections.ts'
-import { showToast } from '../../state/toast.ts'
 import { paired } from '../../state/store.ts'
+import { showToast } from '../../state/toast.ts'
 import { clusterMessages } from './language.ts'
 
 /** Default call timeout in milliseconds. */

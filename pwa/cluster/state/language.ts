@@ -1,9 +1,9 @@
 // The cluster screens' messages in the current language.
 
 import { computed } from '@preact/signals'
-import { language } from '../../state/preferences.ts'
 import { clusterEn } from '../../locales/cluster-en.ts'
 import { clusterEs } from '../../locales/cluster-es.ts'
+import { language } from '../../state/preferences.ts'
 
 export const clusterMessages = computed(() => (language.value === 'es' ? clusterEs : clusterEn))
 

@@ -54,7 +54,9 @@ async function poll(): Promise<void> {
       others.map(async ({ name, connection }) => {
         // A replica that its peers cannot reach may still respond to us. Use a short timeout if it did not
         // last time.
-        const wasResponding = instances.value.some((instance) => instance.name === name && instance.status !== null)
+        const wasResponding = instances.value.some(
+          (instance) => instance.name === name && instance.status !== null,
+        )
         const timeoutMs =
           wasResponding || connection === 'connected' ? CALL_TIMEOUT_MS : UNREACHABLE_TIMEOUT_MS
         return [name, await call<Status>('Status', {}, name, timeoutMs).then(upgraded, () => null)] as const

@@ -1,9 +1,9 @@
 // An editor for the labels of one or more torrents.
 
 import { useId, useState } from 'preact/hooks'
+import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send } from '../../state/outbox.ts'
 import { allLabels } from '../../state/store.ts'
-import { lazyMessages } from '../../state/lazy-messages.ts'
 import { Icon } from '../icon.tsx'
 
 type Props = { readonly torrents: readonly string[]; readonly labels: readonly string[] }

@@ -2,10 +2,10 @@
 // ratio.
 
 import type { Settings } from '@skep/wire/agent/control.ts'
-import { language } from '../../state/preferences.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { Rate } from './rate.tsx'
+import { language } from '../../state/preferences.ts'
 import { Switch } from '../switch.tsx'
+import { Rate } from './rate.tsx'
 
 type Rule = Settings['slowSeeding']
 type Props = { readonly rule: Rule; readonly onChange: (rule: Rule) => void }

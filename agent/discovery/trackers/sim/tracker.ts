@@ -74,7 +74,10 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
     if (request.url!.startsWith('/scrape')) {
       const hashes = [...request.url!.matchAll(/info_hash=([^&]+)/g)].map(([, text]) => hexOf(text!))
       const files = new Map(
-        hashes.map((hash) => [hash, { complete: COUNTS.seeders, incomplete: COUNTS.leechers, downloaded: 0 }]),
+        hashes.map((hash) => [
+          hash,
+          { complete: COUNTS.seeders, incomplete: COUNTS.leechers, downloaded: 0 },
+        ]),
       )
       response.end(encodeScrapeReply({ kind: 'scrape', files }))
       return

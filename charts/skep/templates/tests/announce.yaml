@@ -28,7 +28,7 @@ spec:
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       args:
         - announce
-        - --patience={{ $timeout }}
+        - --timeout={{ $timeout }}
         - udp://{{ $cluster }}-udp.{{ .Release.Namespace }}:{{ $services.udp.port | default 6969 }}
         {{- if or (not $https) $caSecret }}
         - {{ ternary "https" "http" (ne $https "") }}://{{ $cluster }}-http.{{ .Release.Namespace }}:{{ $services.http.port | default 8168 }}/announce
