@@ -33,7 +33,7 @@ test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its 
   const outcome = await announceTo(urls, LONG_MS)
   assert.equal(outcome.kind, 'responded', JSON.stringify(outcome))
   assert.deepEqual(
-    outcome.told.map(({ url, leechers }) => ({ url, leechers })),
+    outcome.results.map(({ url, leechers }) => ({ url, leechers })),
     urls.map((url) => ({ url, leechers: 2 })),
   )
   const stats = (await (await fetch(`http://127.0.0.1:${httpPort}/stats`)).json()) as Stats
@@ -75,7 +75,7 @@ test("reports each URL's result as it arrives, and fails immediately on a closed
     lines.push(line),
   )
   await tracker.close()
-  assert.deepEqual([outcome.kind, outcome.told.length], ['failed', 1])
+  assert.deepEqual([outcome.kind, outcome.results.length], ['failed', 1])
   assert.deepEqual(
     lines.map((line) => /^\S+ (fails: the port is closed|responds in)/.exec(line)?.[1]),
     ['fails: the port is closed', 'fails: the port is closed', 'responds in'],

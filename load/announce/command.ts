@@ -99,8 +99,8 @@ export async function announceTo(
       const seen = await untilSeen(request, second, first.port, { timeoutMs, maxAttempts })
       if (seen.kind === 'failed') fails(url, seen.reason)
       else {
-        results.push({ url, ...seen.results })
-        print(formatResult({ url, ...seen.results }))
+        results.push({ url, ...seen.result })
+        print(formatResult({ url, ...seen.result }))
       }
       await request({ ...second, event: 'stopped' }, Math.min(timeoutMs, STOP_TIMEOUT_MS))
     }
@@ -114,7 +114,7 @@ export async function announceTo(
   }
 }
 
-type Seen = { kind: 'seen'; results: Omit<UrlResult, 'url'> } | { kind: 'failed'; reason: string }
+type Seen = { kind: 'seen'; result: Omit<UrlResult, 'url'> } | { kind: 'failed'; reason: string }
 
 type Bounds = { readonly timeoutMs: number; readonly maxAttempts: number }
 
@@ -132,7 +132,7 @@ async function untilSeen(
     if (response.kind !== 'response') return { kind: 'failed', reason: response.reason }
     if (response.ports.includes(port)) {
       const { intervalSeconds, seeders, leechers } = response
-      return { kind: 'seen', results: { ms: performance.now() - from, intervalSeconds, seeders, leechers } }
+      return { kind: 'seen', result: { ms: performance.now() - from, intervalSeconds, seeders, leechers } }
     }
     if (performance.now() >= end || attempt + 1 >= maxAttempts)
       return { kind: 'failed', reason: PEER_MISSING }
