@@ -1,13 +1,13 @@
-# The image of every part of Skep: replica, operator and command line are one program.
+# One image for the tracker, the agent, the operator and the command line.
 #   docker build -t localhost/skep:dev .
 #   docker buildx build --platform linux/amd64,linux/arm64 -t registry.example/skep:0.4.0 .
-# Run it with the root file system read-only and all capabilities dropped; only /data (and a memory-backed /tmp) is written.
-# A tag may be moved. A build that is to be the same again names the digest of the base, too:
-#   docker buildx imagetools inspect node:26-slim       prints it
+# The image supports a read-only root file system with all capabilities dropped. It writes only to /data and /tmp.
+# Tags can move, so pin the base image by digest for a reproducible build:
+#   docker buildx imagetools inspect node:26-slim       # prints the digest
 #   docker build --build-arg NODE=node:26-slim@sha256:... --sbom=true --provenance=mode=max -t registry.example/skep:0.4.0 .
 ARG NODE=node:26-slim
 
-# Packages hold programs for each platform: npm picks them on the platform that is built for. None has a script to run.
+# npm selects the native binaries for the target platform. No package needs an install script.
 FROM ${NODE} AS packages
 WORKDIR /app
 COPY package.json package-lock.json ./
@@ -25,10 +25,10 @@ RUN npm ci --omit=dev --omit=peer --ignore-scripts --no-audit --no-fund \
 
 FROM ${NODE}
 ARG VERSION=0.4.0
-# The commit: --build-arg REVISION=$(git rev-parse HEAD)
+# Set the Git commit with --build-arg REVISION=$(git rev-parse HEAD).
 ARG REVISION=
 LABEL org.opencontainers.image.title="skep" \
-      org.opencontainers.image.description="A BitTorrent tracker cluster that survives losing a machine" \
+      org.opencontainers.image.description="A highly available BitTorrent tracker, replicated with Raft" \
       org.opencontainers.image.licenses="MIT" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.revision="${REVISION}"
@@ -46,11 +46,11 @@ COPY tracker tracker
 COPY operator operator
 COPY load load
 COPY agent agent
-# Numbers, so that Kubernetes can check runAsNonRoot.
+# A numeric user ID lets Kubernetes verify runAsNonRoot.
 USER 10001:10001
 VOLUME /data
 EXPOSE 6969/udp 8167/tcp 8168/tcp 8169/tcp 5560/tcp 5556/udp 8170/tcp
-# Kubernetes asks /livez and /readyz itself; `docker run --health-cmd` adds a check where one is wanted.
+# There is no HEALTHCHECK, because Kubernetes probes /livez and /readyz. With Docker, use --health-cmd.
 HEALTHCHECK NONE
-# exec form: signals reach Node, which stops cleanly on SIGTERM.
+# With the exec form, signals reach Node.js, which shuts down gracefully on SIGTERM.
 ENTRYPOINT ["node", "skep.ts"]

@@ -126,7 +126,7 @@ async function run(args: string[]): Promise<number> {
     (await import('./tracker/frontend/udp/xdp/capabilities.ts')).switchUser(args[0] === 'tracker')
   const { version } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
   if (args[1] === '--version' || args[1] === '-V') args = ['--version']
-  const program = newCommand('skep', 'A BitTorrent tracker cluster that survives losing a machine.')
+  const program = newCommand('skep', 'A highly available BitTorrent tracker, replicated with Raft.')
   program.version(version, '-V, --version', 'Show the version.').enablePositionalOptions()
   program.addHelpText('after', exitCodesText())
   let code = OK

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # anacrolix/torrent v1.59.1 (Go): never announces `completed`, neither when its download ends nor later.
 #
-# Expected: BEP 3 has the event "completed", sent when the download completes; trackers count downloads by it.
-# Seen (2026-12-23): `started` is said, the download ends, the client goes on to seed, and the tracker hears nothing more of it until
-# the interval is over. A torrent's downloads by this client count for nothing, and it counts as a leecher for half an hour more.
+# Expected: a client sends the event "completed" when its download completes (BEP 3). Trackers count downloads by this event.
+# Seen (2026-12-23): the client sends `started`, completes the download and seeds, but does not announce again until the interval
+# has passed. Its download is never counted, and the tracker lists it as a leecher for another half hour.
 set -euo pipefail
-for program in go python3; do command -v $program >/dev/null || { echo "cannot run: no $program"; exit 77; }; done
+for program in go python3; do command -v $program >/dev/null || { echo "cannot run: $program is not installed"; exit 77; }; done
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
-# uTP in C is not needed for this.
+# This check does not need the C implementation of uTP.
 GOBIN=$dir CGO_ENABLED=0 go install github.com/anacrolix/torrent/cmd/torrent@v1.59.1 >built 2>&1 ||
   { echo "cannot run: the module does not build: $(tail -1 built)"; exit 77; }
 python3 - "$dir/torrent" <<'PY'
@@ -32,7 +32,7 @@ def free():
         s.bind(('127.0.0.1', 0))
         return s.getsockname()[1]
 
-# A torrent of one piece; one process has the file, another one has not.
+# A torrent with one piece. One process seeds it and another downloads it.
 data, url = b'x' * 16384, 'http://127.0.0.1:%d/announce' % tracker.server_port
 info = b'd6:lengthi%de4:name4:file12:piece lengthi16384e6:pieces20:%se' % (len(data), hashlib.sha1(data).digest())
 open('t.torrent', 'wb').write(b'd8:announce%d:%s4:info%se' % (len(url), url.encode(), info))
@@ -47,7 +47,7 @@ def wait(what, seconds=60):
     end = time.time() + seconds
     while not what():
         if time.time() > end:
-            print('cannot run: the download did not end')
+            print('cannot run: the download did not complete')
             sys.exit(77)
         time.sleep(0.1)
 ended = lambda folder: 'downloaded ALL' in open(folder + '.log').read()
@@ -62,7 +62,7 @@ finally:
     for client in clients: client.send_signal(signal.SIGINT)
     for client in clients: client.wait(20)
 heard = [(event, left) for port, event, left in events if port == str(ports[1])]
-print('the tracker heard of the one that downloads (event, left): %s' % heard)
+print('announces of the leecher (event, left): %s' % heard)
 if any(event == 'completed' for event, _ in heard) or not any(event == 'started' for event, _ in heard):
     print('changed: completed is announced')
     sys.exit(1)

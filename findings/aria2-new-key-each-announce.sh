@@ -1,22 +1,22 @@
 #!/usr/bin/env bash
-# aria2 1.36.0-1 (Debian 12): draws a new `key` for each UDP announce, of the same torrent, at the same tracker, from one process.
+# aria2 1.36.0-1 (Debian 12): one process uses a new `key` in each UDP announce of the same torrent to the same tracker.
 #
-# Expected: BEP 15 and BEP 7 have the key so that a tracker knows a client again when its address changes; it stays the same for as
-# long as the client runs a torrent.
-# Seen (2026-11-30): the peer_id stays, every announce has another key. Who tells peers apart by the key takes each refresh for a
-# new client.
+# Expected: the key stays the same while the client runs a torrent, so that a tracker can recognize the client after its address
+# changes (BEP 7, BEP 15).
+# Seen (2026-11-30): the peer_id stays the same, but every announce has a different key. A tracker that identifies peers by key
+# treats each refresh as a new client.
 set -euo pipefail
-for program in apt-get dpkg-deb python3; do command -v $program >/dev/null || { echo "cannot run: no $program"; exit 77; }; done
+for program in apt-get dpkg-deb python3; do command -v $program >/dev/null || { echo "cannot run: $program is not installed"; exit 77; }; done
 dir=$(mktemp -d); trap 'rm -rf "$dir"; [ -z "${pid:-}" ] || kill "$pid" 2>/dev/null || true' EXIT; cd "$dir"
 apt-get download aria2=1.36.0-1 libaria2-0=1.36.0-1 >/dev/null 2>&1 || { echo "cannot run: Debian 12's aria2 cannot be fetched"; exit 77; }
 for package in ./*.deb; do dpkg-deb -x "$package" root; done
 LD_LIBRARY_PATH=$(echo root/usr/lib/*-linux-gnu); export LD_LIBRARY_PATH
-root/usr/bin/aria2c --version >version 2>&1 || { echo "cannot run: $(head -1 version): apt-get install aria2 brings what it needs"; exit 77; }
+root/usr/bin/aria2c --version >version 2>&1 || { echo "cannot run: $(head -1 version): apt-get install aria2 installs its dependencies"; exit 77; }
 head -1 version
 python3 - root/usr/bin/aria2c <<'PY'
 import hashlib, os, socket, struct, subprocess, sys, time
 
-# A file and its torrent; aria2 seeds it, and announces once an interval, which is 5 s here.
+# aria2 seeds a file and announces at the interval, which is 5 s here.
 data = b'x' * 16384
 open('file', 'wb').write(data)
 tracker = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -59,6 +59,6 @@ if len(announces) < 4:
 peers, keys = ({a[i] for a in announces} for i in (0, 1))
 print('%d announces: %d peer_id, %d keys' % (len(announces), len(peers), len(keys)))
 if (len(peers), len(keys)) != (1, len(announces)):
-    print('changed: each announce had another key')
+    print('changed: expected a different key in each announce')
     sys.exit(1)
 PY

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# bittorrent-tracker 11.2.3 (npm), the client of WebTorrent: asks a UDP tracker with one datagram, and never again.
+# bittorrent-tracker 11.2.3 (npm), WebTorrent's tracker client: it never retransmits a UDP request.
 #
-# Expected: BEP 15 has a request repeated after 15 * 2^n seconds, n from 0 to 8, since datagrams get lost.
-# Seen (2026-11-30): one connect, nothing more; after 15 seconds a warning that the request timed out, and the next try comes with
-# the next interval (half an hour, before a first answer). One lost datagram, either way, costs a client the tracker until then.
+# Expected: a request without a response is retransmitted after 15 * 2^n seconds, for n from 0 to 8 (BEP 15).
+# Seen (2026-11-30): the client sends one connect request and warns of a timeout after 15 seconds. It retries only at the next
+# interval, which is 30 minutes before the first response. One lost datagram leaves the client without a tracker until then.
 set -euo pipefail
-command -v npm >/dev/null || { echo "cannot run: no npm"; exit 77; }
+command -v npm >/dev/null || { echo "cannot run: npm is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
-# It imports WebRTC's native part also where only UDP is used; an empty package stands in for that.
+# The package imports the native WebRTC module even for UDP. An empty package replaces that module.
 mkdir stub && echo '{"name":"stub","version":"1.0.0","type":"module","exports":"./index.js"}' >stub/package.json && echo 'export class RTCPeerConnection {}; export class RTCSessionDescription {}; export class RTCIceCandidate {}; export default {}' >stub/index.js
 echo '{"private":true,"type":"module","overrides":{"webrtc-polyfill":"file:./stub","node-datachannel":"file:./stub"}}' >package.json
 npm install --no-fund --no-audit --ignore-scripts --loglevel=error bittorrent-tracker@11.2.3 >/dev/null || { echo "cannot run: npm install failed"; exit 77; }
@@ -37,8 +37,8 @@ client.on('warning', (error) => console.log(`${seconds()}: warning: ${error.mess
 client.on('error', (error) => console.log(`${seconds()}: error: ${error.message}`))
 client.start()
 setTimeout(() => {
-  console.log(`${datagrams} datagram in ${WATCHED_MS / 1000} s to a tracker that says nothing`)
-  if (datagrams !== 1) console.log('changed: it was one')
+  console.log(`${datagrams} datagram in ${WATCHED_MS / 1000} s to a tracker that does not respond`)
+  if (datagrams !== 1) console.log('changed: expected one datagram')
   process.exit(datagrams === 1 ? 0 : 1)
 }, WATCHED_MS)
 JS

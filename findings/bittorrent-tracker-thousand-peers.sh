@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# bittorrent-tracker 11.2.3 (npm), the tracker of WebTorrent: a swarm has at most 1,000 peers, and nothing says so.
+# bittorrent-tracker 11.2.3 (npm), WebTorrent's tracker: a swarm is silently limited to 1,000 peers.
 #
-# Expected: who announces is counted and given to others until his interval is over; neither the documentation nor a warning speaks
-# of a limit.
-# Seen (2026-12-23): 1,500 seeders announce within seconds, each is answered, and the tracker knows the last 1,000. The option that
-# would raise it, peersCacheLength, stands in the code alone.
+# Expected: a peer that announces is counted and returned to other peers until it expires. Neither the documentation nor a
+# warning mentions a limit.
+# Seen (2026-12-23): 1,500 seeders announce within seconds and all get a response, but the tracker keeps only the last 1,000.
+# The option that raises the limit, peersCacheLength, is not documented.
 set -euo pipefail
-command -v npm >/dev/null || { echo "cannot run: no npm"; exit 77; }
+command -v npm >/dev/null || { echo "cannot run: npm is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
-# It imports WebRTC's native part also where only HTTP is used; an empty package stands in for that.
+# The package imports the native WebRTC module even for HTTP. An empty package replaces that module.
 mkdir stub && echo '{"name":"stub","version":"1.0.0","type":"module","exports":"./index.js"}' >stub/package.json && echo 'export class RTCPeerConnection {}; export class RTCSessionDescription {}; export class RTCIceCandidate {}; export default {}' >stub/index.js
 echo '{"private":true,"type":"module","overrides":{"webrtc-polyfill":"file:./stub","node-datachannel":"file:./stub"}}' >package.json
 npm install --no-fund --no-audit --ignore-scripts --loglevel=error bittorrent-tracker@11.2.3 >/dev/null || { echo "cannot run: npm install failed"; exit 77; }
@@ -31,7 +31,7 @@ for (let i = 0; i < PEERS; i++) {
   known = complete(await answer.text())
 }
 console.log(`${PEERS} seeders announced; the tracker counts ${known}`)
-if (known !== 1000) console.log('changed: it was 1000')
+if (known !== 1000) console.log('changed: expected 1000 peers')
 process.exit(known === 1000 ? 0 : 1)
 JS
 node look.js

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# bonjour-service 1.4.4 (npm): who asks by multicast DNS from a port of his own never hears its answer.
+# bonjour-service 1.4.4 (npm): a multicast DNS query from a port other than 5353 gets no unicast response.
 #
-# Expected: RFC 6762 section 6.7 has responders answer a question that comes from another port than 5353 by unicast, with its
-# ID and question repeated. So "dig @224.0.0.251 -p 5353", or any program that looks once, finds services without a
-# responder of its own and without taking port 5353.
-# Seen (2026-12-18): the answer goes to the group only. Whoever has joined it on port 5353 sees the service; the one who asked
-# gets nothing. Avahi 0.8 answers him.
+# Expected: a responder sends a unicast response to such a query, with the same ID and question (RFC 6762 section 6.7). This lets
+# one-shot tools such as "dig @224.0.0.251 -p 5353" find services without binding port 5353.
+# Seen (2026-12-18): the response goes only to the multicast group. Listeners on port 5353 see the service, but the querier gets
+# nothing. Avahi 0.8 responds by unicast.
 set -euo pipefail
-command -v npm >/dev/null || { echo "cannot run: no npm"; exit 77; }
-# A network of its own, where multicast stays on loopback.
+command -v npm >/dev/null || { echo "cannot run: npm is not installed"; exit 77; }
+# A private network namespace keeps multicast traffic on loopback.
 enter() { unshare --map-root-user --net sh -c 'ip link set lo up multicast on && ip route add 224.0.0.0/4 dev lo && exec "$@"' sh "$@"; }
 enter true 2>/dev/null || { echo "cannot run: no network namespace can be made here"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
@@ -40,9 +39,9 @@ member.addMembership('224.0.0.251', '127.0.0.1')
 asker.setMulticastInterface('127.0.0.1')
 asker.send(dnsPacket.encode({ type: 'query', id: 7, questions: [{ name: '_http._tcp.local', type: 'PTR' }] }), 5353, '224.0.0.251')
 await wait(1500)
-console.log(`answers that reached who asked: ${heard.alone}; that reached the group: ${heard.group}`)
+console.log(`responses that reached the querier: ${heard.alone}; that reached the group: ${heard.group}`)
 const asDescribed = heard.alone === 0 && heard.group > 0
-if (!asDescribed) console.log('changed: answers go elsewhere than described')
+if (!asDescribed) console.log('changed: the responses are not routed as described')
 process.exit(asDescribed ? 0 : 1)
 JS
 enter node look.js

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
 # @homebridge/ciao 1.3.12 (npm): it cannot advertise the service name that BEP 22 gave to local trackers.
 #
-# Expected: BEP 22 (2008) has clients look for a tracker of their network under the service name "bittorrent-tracker", so a
-# library that advertises services by multicast DNS can be asked for it.
-# Seen (2026-12-01): createService throws, as RFC 6763 section 7.2 (2013) allows service names 15 characters at most, and this
-# one has 18. bonjour-service 1.4.4 takes the name without a word. So the name works or not by the library, and a tracker that
-# wants to be found under both an own name and BEP 22's needs one that does not count.
+# Expected: a multicast DNS library can advertise "bittorrent-tracker", the service name under which clients look for a local
+# tracker (BEP 22, 2008).
+# Seen (2026-12-01): createService throws, because RFC 6763 section 7.2 (2013) limits service names to 15 characters and this one
+# has 18. bonjour-service 1.4.4 accepts the name. A tracker that advertises BEP 22's name needs a library without that check.
 set -euo pipefail
-command -v npm >/dev/null || { echo "cannot run: no npm"; exit 77; }
+command -v npm >/dev/null || { echo "cannot run: npm is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
 echo '{"private":true,"type":"module"}' >package.json
 npm install --no-fund --no-audit --ignore-scripts --loglevel=error @homebridge/ciao@1.3.12 bonjour-service@1.4.4 >/dev/null ||
@@ -21,7 +20,7 @@ const { Service } = require('bonjour-service/dist/lib/service.js')
 const name = 'bittorrent-tracker'
 const attempt = (what, make) => {
   try {
-    console.log(`${what}, "${name}" (${name.length} characters): taken, as ${make().fqdn}`)
+    console.log(`${what}, "${name}" (${name.length} characters): accepted as ${make().fqdn}`)
     return true
   } catch (error) {
     console.log(`${what}, "${name}" (${name.length} characters): ${error.message}`)
@@ -31,7 +30,7 @@ const attempt = (what, make) => {
 const ciao = attempt('@homebridge/ciao', () => responder.createService({ name: 'x', type: name, protocol: 'udp', port: 6969 }))
 const bonjour = attempt('bonjour-service', () => new Service({ name: 'x', type: name, protocol: 'udp', port: 6969 }, () => {}, () => {}))
 const asDescribed = !ciao && bonjour
-if (!asDescribed) console.log('changed: the two libraries do not judge this name as described')
+if (!asDescribed) console.log('changed: the two libraries do not validate this name as described')
 process.exit(asDescribed ? 0 : 1)
 JS
 node look.js

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# create-torrent 6.1.3 (npm): a torrent made with `private: false` is in another swarm than the same torrent made without the
-# option.
+# create-torrent 6.1.3 (npm): a torrent created with `private: false` has a different info-hash than the same torrent created
+# without the option.
 #
-# Expected: false is what the option is when nobody gives it, so both are the same torrent. BEP 27 knows "private=1" and its
-# absence, nothing else.
-# Seen (2026-12-18): `private: false` writes the key "private" with the integer 0 into the info dictionary. The info-hash is made
-# of its bytes, so it is another one, and the two groups of peers never meet, although every client shows both as public.
+# Expected: false is the default, so both torrents are identical. BEP 27 defines only "private=1" and its absence.
+# Seen (2026-12-18): `private: false` writes the key "private" with the value 0 into the info dictionary, which changes the
+# info-hash. The two swarms are separate, although every client shows both torrents as public.
 set -euo pipefail
-command -v npm >/dev/null || { echo "cannot run: no npm"; exit 77; }
+command -v npm >/dev/null || { echo "cannot run: npm is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
 echo '{"private":true,"type":"module"}' >package.json
 npm install --no-fund --no-audit --ignore-scripts --loglevel=error create-torrent@6.1.3 bencode@4.0.1 >/dev/null ||

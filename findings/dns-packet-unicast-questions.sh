@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# dns-packet 5.6.1 (npm), the codec under multicast-dns: a question that asks for a unicast answer loses its class.
+# dns-packet 5.6.1 (npm), the codec of multicast-dns: it does not decode the class of a question with the unicast-response bit.
 #
-# Expected: in multicast DNS the top bit of a question's class says that the answer may come by unicast (RFC 6762 section 5.4).
-# Whoever asks for the first time should set it, so a responder must see class IN and that bit.
-# Seen (2026-12-01): the class comes out as the text "UNKNOWN_32769", and no property tells of the bit. For records the same
-# bit is read as RFC 6762 has it: class "IN", flush true. A responder that compares the class with "IN" is silent towards
-# first-time askers; one that does not look at it cannot tell who wants a unicast answer.
+# Expected: the top bit of a question's class requests a unicast response (RFC 6762 section 5.4). A querier should set it in its
+# first query, so a responder must see both class IN and that bit.
+# Seen (2026-12-01): the class is decoded as "UNKNOWN_32769", and no property exposes the bit. In records, the same bit is decoded
+# correctly as class "IN" with flush true. A responder that compares the class with "IN" ignores first queries, and one that
+# ignores the class cannot tell that a unicast response was requested.
 set -euo pipefail
-command -v npm >/dev/null || { echo "cannot run: no npm"; exit 77; }
+command -v npm >/dev/null || { echo "cannot run: npm is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
 echo '{"private":true,"type":"module"}' >package.json
 npm install --no-fund --no-audit --ignore-scripts --loglevel=error dns-packet@5.6.1 >/dev/null || { echo "cannot run: npm install failed"; exit 77; }
@@ -29,7 +29,7 @@ console.log('question, class 0x0001:', JSON.stringify(plain))
 console.log('question, class 0x8001:', JSON.stringify(unicast))
 console.log('record,   class 0x8001:', JSON.stringify({ class: record.class, flush: record.flush }))
 const asDescribed = plain.class === 'IN' && unicast.class === 'UNKNOWN_32769' && record.class === 'IN' && record.flush === true
-if (!asDescribed) console.log('changed: the bit is read otherwise than described')
+if (!asDescribed) console.log('changed: the bit is not decoded as described')
 process.exit(asDescribed ? 0 : 1)
 JS
 node look.js

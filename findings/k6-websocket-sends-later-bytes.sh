@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# k6 1.2.3, its WebSocket with the interface of browsers: `send(buffer)` keeps the buffer itself. What is written to
-# it after that, before the message has left, is sent instead.
+# k6 1.2.3, browser-style WebSocket API: `send(buffer)` does not copy the buffer. If the script changes the buffer before the
+# message has left, the changed bytes are sent.
 #
-# The WebSocket standard has `send` take the bytes as they are at the call, so that scripts fill one buffer again and
-# again, as generators of load like to do. In k6 other messages arrive then than were sent, with no error on either
-# side. A view (a Uint8Array) is copied and right; only an ArrayBuffer is not.
+# Expected: `send` takes the bytes as they are at the call (WebSocket standard), so a script can reuse one buffer, as load
+# generators often do. In k6, wrong messages arrive without an error on either side. Only an ArrayBuffer is affected; a
+# Uint8Array is copied.
 #
-# Here 20 messages of one byte, 0 to 19, are sent from one buffer. Seen on 2026-12-23 with Node.js 26.10 and ws 8.23.3
-# on Linux (and on 2026-11-30 with k6 1.8.1). k6 comes from conda-forge, by micromamba.
-# Ends with 0 while other bytes arrive, 1 if they are those that were sent, 77 if it cannot run.
+# This script sends 20 one-byte messages, 0 to 19, from one buffer. Seen on 2026-12-23 with Node.js 26.10 and ws 8.23.3 on Linux,
+# and on 2026-11-30 with k6 1.8.1. micromamba installs k6 from conda-forge.
+# Exit codes: 0 if wrong bytes arrive, 1 if the sent bytes arrive, 77 if the script cannot run.
 set -u
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

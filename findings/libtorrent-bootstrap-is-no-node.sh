@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# libtorrent 2.1.1 (PyPI): the node by which its DHT enters is never one of the nodes that it knows.
+# libtorrent 2.1.1 (PyPI): a DHT bootstrap node is never added to the routing table.
 #
-# Expected: a node that is given as dht_bootstrap_nodes and answers becomes one of the nodes that are known, as in other DHT nodes.
-# Seen (2026-12-22): it never does, whatever it asks or answers, so that in a network of two, one the other's way in, the second one
-# knows nobody: no torrent is searched or announced there, without an error or an alert. By add_dht_node() the same node is known at
-# once. A private DHT needs a third node, or that call.
+# Expected: a node in dht_bootstrap_nodes that responds is added to the routing table, as in other DHT implementations.
+# Seen (2026-12-22): it is never added. In a network of two nodes, the second one has an empty routing table, so it neither looks
+# up nor announces torrents, without an error or an alert. add_dht_node() adds the same node at once. A private DHT needs a
+# third node or that call.
 set -euo pipefail
-command -v python3 >/dev/null || { echo "cannot run: no python3"; exit 77; }
+command -v python3 >/dev/null || { echo "cannot run: python3 is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
 python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
   { echo "cannot run: pip install failed"; exit 77; }
@@ -51,7 +51,7 @@ print("nodes known by dht_bootstrap_nodes:", seen)
 print("nodes known by add_dht_node:       ", told)
 as_described = seen == 0 and told > 0
 if not as_described:
-    print("changed: the way in counts as a node now, or a node that is told does not")
+    print("changed: the bootstrap node is now in the routing table, or the added node is not")
 sys.exit(0 if as_described else 1)
 PY
 PYTHONPATH=packages python3 -W ignore look.py

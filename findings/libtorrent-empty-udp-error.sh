@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# libtorrent 2.1.1 (PyPI): the text of a UDP tracker's error (BEP 15, action 3) reaches nobody.
+# libtorrent 2.1.1 (PyPI): the message of a UDP tracker error (BEP 15, action 3) is dropped.
 #
-# Expected: as with "failure reason" by HTTP, whose words are in tracker_error_alert.error_message() and in the client's list of trackers.
-# Seen (2026-11-30): the alert comes, its text is empty. People see that the tracker failed, never why.
+# Expected: tracker_error_alert.error_message() and the client's tracker list show the message, as they do for an HTTP
+# "failure reason".
+# Seen (2026-11-30): the alert has an empty message. Users see that the tracker failed, but not why.
 set -euo pipefail
 command -v python3 >/dev/null && python3 -m pip --version >/dev/null 2>&1 || { echo "cannot run: no python3 with pip"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
@@ -61,7 +62,7 @@ if len(said) < 2:
     os._exit(77)
 as_described = said == {'http': WORDS, 'udp': ''}
 if not as_described:
-    print('changed: the words came by HTTP, and were empty by UDP')
+    print('changed: expected the message over HTTP and an empty one over UDP')
 sys.stdout.flush()
 os._exit(0 if as_described else 1)
 PY

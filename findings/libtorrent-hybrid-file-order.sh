@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# libtorrent 2.1.1 (PyPI): of some folders it makes hybrid torrents (BEP 52, its default) that it refuses to load itself.
+# libtorrent 2.1.1 (PyPI): for some folders, it creates hybrid torrents (BEP 52, its default) that it cannot load.
 #
-# Expected: whatever create_torrent makes of valid files can be loaded. A hybrid torrent lists its files twice, and BEP 52 wants both
-# lists in one order, that of the file tree: by the bytes of each name, folder by folder.
-# Seen (2026-12-22): the list of version 1 is in the order of whole paths. A folder "album" beside a file "album.txt" is enough: as
-# "." stands before "/", the file comes first in one list and last in the other. No error when the torrent is made; loading it says
-# "the v1 and v2 file metadata does not match", in libtorrent and in every client that checks.
+# Expected: a torrent that create_torrent builds from valid files can be loaded. A hybrid torrent lists its files twice, and BEP 52
+# requires both lists in the order of the file tree: by the bytes of each name, folder by folder.
+# Seen (2026-12-22): the v1 list is sorted by whole paths. With a folder "album" beside a file "album.txt", the file comes first in
+# one list and last in the other, because "." sorts before "/". Creating the torrent succeeds. Loading it fails with
+# "the v1 and v2 file metadata does not match", in libtorrent and in every client that checks the order.
 set -euo pipefail
-command -v python3 >/dev/null || { echo "cannot run: no python3"; exit 77; }
+command -v python3 >/dev/null || { echo "cannot run: python3 is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
 python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
   { echo "cannot run: pip install failed"; exit 77; }

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# libtorrent 2.1.1 (PyPI): with a hybrid torrent (BEP 52) it hangs up on a peer that answers its handshake with the very same info-hash.
+# libtorrent 2.1.1 (PyPI): for a hybrid torrent (BEP 52), it can disconnect a peer that responds to its handshake with the same info-hash.
 #
-# Expected: who is dialled with the hash of version 1 may answer with that of version 2, and need not: BEP 52 leaves the upgrade to it.
-# Seen (2026-12-25): libtorrent announces both hashes. Where the tracker's answer for version 2 names the same peer between
-# libtorrent's handshake and the peer's, the hash that libtorrent has just sent is "invalid info-hash" to it. An answer with the hash
-# of version 2 is taken at any time. With one seeder and a quick tracker, a download then stands still now and then.
+# Expected: a peer that receives a handshake with the v1 hash may respond with the v1 or the v2 hash (BEP 52).
+# Seen (2026-12-25): libtorrent announces both hashes. If the tracker's response for the v2 hash returns the same peer between the
+# two handshakes, libtorrent rejects the hash that it has just sent as "invalid info-hash". It always accepts the v2 hash.
+# With one seeder and a fast tracker, a download therefore stalls occasionally.
 set -euo pipefail
-command -v python3 >/dev/null || { echo "cannot run: no python3"; exit 77; }
+command -v python3 >/dev/null || { echo "cannot run: python3 is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
 python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
   { echo "cannot run: pip install failed"; exit 77; }
@@ -67,11 +67,11 @@ def outcome(upgrade):
 
 
 same, upgraded = outcome(False), outcome(True)
-print("answered with the same hash:", same)
-print("answered with version 2's:  ", upgraded)
+print("response with the same hash:", same)
+print("response with the v2 hash:  ", upgraded)
 as_described = "invalid info-hash" in same and upgraded == "stays connected"
 if not as_described:
-    print("This is no longer what was seen.")
+    print("changed: the behavior is not as described")
 sys.exit(0 if as_described else 1)
 PY
 PYTHONPATH=packages python3 look.py

@@ -1,13 +1,11 @@
 #!/usr/bin/env bash
-# parse-torrent 11.0.24 (npm): a .torrent that is read and written again has other tiers of trackers.
+# parse-torrent 11.0.24 (npm): parsing a .torrent file and writing it again changes its tracker tiers.
 #
-# Expected: toTorrentFile is the way back from what the library has parsed, so trackers that shared a tier (BEP 12: any of them
-# will do, the one that answered is moved to its front) share it still.
-# Seen (2026-12-18): all tiers are laid into one list when the file is read, and each tracker gets a tier of its own when it is
-# written. Clients that announce to every tier (transmission, qBittorrent) then announce to each replica of one tracker at once,
-# where the torrent's maker had them choose one.
+# Expected: toTorrentFile reverses parsing, so trackers that shared a tier (BEP 12) still share it.
+# Seen (2026-12-18): parsing flattens all tiers into one list, and writing puts each tracker into its own tier. Clients that
+# announce to every tier (Transmission, qBittorrent) then announce to all replicas of a tracker instead of choosing one.
 set -euo pipefail
-command -v npm >/dev/null || { echo "cannot run: no npm"; exit 77; }
+command -v npm >/dev/null || { echo "cannot run: npm is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
 echo '{"private":true,"type":"module"}' >package.json
 npm install --no-fund --no-audit --ignore-scripts --loglevel=error parse-torrent@11.0.24 bencode@4.0.1 >/dev/null ||
@@ -24,7 +22,7 @@ const tiersOf = (file) => bencode.decode(file)['announce-list'].map((tier) => ti
 console.log('before:', JSON.stringify(tiersOf(before)))
 console.log('after: ', JSON.stringify(tiersOf(after)))
 const asDescribed = JSON.stringify(tiersOf(after)) === JSON.stringify(TIERS.flat().map((url) => [url]))
-if (!asDescribed) console.log('changed: the tiers are others now')
+if (!asDescribed) console.log('changed: the tiers are not as described')
 process.exit(asDescribed ? 0 : 1)
 JS
 node look.js

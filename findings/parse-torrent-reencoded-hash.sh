@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # parse-torrent 11.0.24 (npm): `infoHash` is the SHA-1 of the info dictionary decoded and encoded again, not of the file's bytes.
 #
-# Expected: BEP 3 defines the info-hash over the bytes of the value of "info" as they stand in the file. A dictionary's keys are
-# sorted as raw strings, byte by byte.
-# Seen (2026-11-30): keys are sorted as JavaScript sorts text, by UTF-16 units. A key beyond the basic plane (an emoji) then comes
-# before one at U+E000..U+FFFF (full-width letters), although its UTF-8 bytes come after it; and an integer above 2^53 is rounded.
-# Either way the hash is that of another dictionary, so such a torrent is asked for under a hash that nobody else knows.
+# Expected: the info-hash covers the bytes of the "info" value exactly as they appear in the file (BEP 3). Dictionary keys are
+# sorted as raw byte strings.
+# Seen (2026-11-30): keys are sorted by UTF-16 code units. A key outside the Basic Multilingual Plane then comes before one in
+# U+E000..U+FFFF, although its UTF-8 bytes sort after it. An integer above 2^53 is also rounded. In both cases, the library
+# computes an info-hash that no other client uses.
 set -euo pipefail
-command -v npm >/dev/null || { echo "cannot run: no npm"; exit 77; }
+command -v npm >/dev/null || { echo "cannot run: npm is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
 echo '{"private":true,"type":"module"}' >package.json
 npm install --no-fund --no-audit --ignore-scripts --loglevel=error parse-torrent@11.0.24 >/dev/null || { echo "cannot run: npm install failed"; exit 77; }
@@ -31,7 +31,7 @@ for (const [name, [extra, wantedSame]] of Object.entries(cases)) {
   const ofTheBytes = createHash('sha1').update(bytes).digest('hex')
   const { infoHash } = await parseTorrent(torrent)
   const same = infoHash === ofTheBytes
-  console.log(`${name}: SHA-1 of the bytes ${ofTheBytes}, infoHash ${infoHash}: ${same ? 'the same' : 'ANOTHER ONE'}`)
+  console.log(`${name}: SHA-1 of the bytes ${ofTheBytes}, infoHash ${infoHash}: ${same ? 'the same' : 'DIFFERENT'}`)
   if (same !== wantedSame) changed++
 }
 if (changed > 0) console.log(`changed: ${changed} of ${Object.keys(cases).length} cases are not as described`)

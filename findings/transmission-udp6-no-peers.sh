@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# transmission 3.00-2.1+deb12u1 (Debian 12): announces to a UDP tracker over IPv6, and never takes the IPv6 peers of its answer.
+# transmission 3.00-2.1+deb12u1 (Debian 12): it announces to a UDP tracker over IPv6, but ignores the IPv6 peers in the response.
 #
-# Expected: BEP 15: where the announce came over IPv6, the answer holds peers of 18 bytes, address and port; the client connects to them,
-# as it does to the `peers6` of an HTTP answer.
-# Seen (2026-12-01): it announces, counts the answer as a success, and connects to nobody; to the same peer named by HTTP it connects.
+# Expected: the response to an announce over IPv6 has 18-byte peers (BEP 15). The client connects to them, as it does to the
+# `peers6` of an HTTP response.
+# Seen (2026-12-01): the announce succeeds, but the client connects to no peer. It connects to the same peer from an HTTP response.
 set -euo pipefail
 if [ -z "${INSIDE:-}" ]; then
-  for program in apt-get dpkg-deb python3 unshare ip mount; do command -v $program >/dev/null || { echo "cannot run: no $program"; exit 77; }; done
+  for program in apt-get dpkg-deb python3 unshare ip mount; do command -v $program >/dev/null || { echo "cannot run: $program is not installed"; exit 77; }; done
   dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
   version=3.00-2.1+deb12u1
   apt-get download transmission-cli=$version libminiupnpc17 libnatpmp1 libevent-2.1-7 >/dev/null 2>&1 ||
@@ -14,9 +14,9 @@ if [ -z "${INSIDE:-}" ]; then
   for package in ./*.deb; do dpkg-deb -x "$package" root; done
   LD_LIBRARY_PATH=$(echo "$dir"/root/usr/lib/*-linux-gnu); export LD_LIBRARY_PATH
   root/usr/bin/transmission-cli --version >version 2>&1 || true
-  grep -q '3\.00' version || { echo "cannot run: $(head -1 version): apt-get install transmission-cli brings what it needs"; exit 77; }
+  grep -q '3\.00' version || { echo "cannot run: $(head -1 version): apt-get install transmission-cli installs its dependencies"; exit 77; }
   head -1 version
-  # A network of its own, in which the loopback interface has addresses that transmission takes for the Internet's.
+  # A private network namespace whose loopback interface has addresses that Transmission considers public.
   unshare --user --map-root-user --net --mount true 2>/dev/null || { echo "cannot run: no namespaces here"; exit 77; }
   script=$(realpath "$OLDPWD/$0" 2>/dev/null || realpath "$0")
   INSIDE=1 unshare --user --map-root-user --net --mount --pid --fork --kill-child bash "$script"
@@ -41,7 +41,7 @@ def free(kind):
 def compact(port):
     return socket.inet_pton(socket.AF_INET6, ADDRESS) + struct.pack('>H', port)
 
-# The peer of each torrent: whoever connects to it has taken it from the tracker.
+# One peer per torrent. A connection to it proves that the client got it from the tracker.
 connected = {}
 def peer(name):
     s = socket.create_server((ADDRESS, 0), family=socket.AF_INET6)
@@ -93,7 +93,7 @@ for name, url in urls.items():
         '"port-forwarding-enabled":false,"rpc-enabled":false,"encryption":0}')
     clients.append(subprocess.Popen([sys.argv[1], '-g', name, '-w', name, '-p', str(free(socket.SOCK_STREAM)), '-M', name + '.torrent'],
         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env={**os.environ, 'HOME': os.getcwd()}))
-# Both have announced and the one has connected; the other one is given as long again, and at least 20 seconds.
+# After the HTTP torrent has connected, the UDP torrent gets twice as long, and at least 20 seconds.
 end = time.time() + 90
 while time.time() < end and not (len(announced) == 2 and 'http' in connected):
     time.sleep(0.2)
@@ -108,11 +108,11 @@ for name in ('http', 'udp'):
         'connected to the IPv6 peer' if name in connected else 'connected to nobody'))
 sys.stdout.flush()
 if 'udp' not in announced or 'http' not in announced:
-    print('cannot run: an announce did not come')
+    print('cannot run: an announce did not arrive')
     os._exit(77)
 as_described = 'http' in connected and 'udp' not in connected
 if not as_described:
-    print('changed: by HTTP it took the IPv6 peer, and by UDP it did not')
+    print('changed: expected a connection to the peer from HTTP, but not to the one from UDP')
 sys.stdout.flush()
 os._exit(0 if as_described else 1)
 PY

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# webtorrent 3.0.21 with bittorrent-tracker 11.2.3 (its server): two clients that offer each other a connection
-# at the same time end up with none, until one of them announces again two minutes later.
+# webtorrent 3.0.21 with the bittorrent-tracker 11.2.3 server: two clients that send each other offers at the same time
+# end up without a connection until one of them announces again two minutes later.
 #
-# One would expect one of the two connections to stay. In Node.js this is no rare moment: a seeder says
-# `completed` at once and `started`, with its offers, only five seconds later, when WebRTC has given up looking
-# for more addresses. Whoever joins in between has made it an offer already. Both clients know each other by
-# then, so each takes the connection that comes second for a duplicate; the two do not agree on which that is.
+# Expected: one of the two connections stays open. The race is common in Node.js: a seeder sends `completed` at once, but
+# sends `started` with its offers five seconds later, after ICE gathering has timed out. A client that joins in between
+# has already sent its own offer. Each client closes its second connection as a duplicate, and they disagree on which
+# connection that is.
 #
-# Here a client begins two seconds before a seeder, so that its offers come between the two. Seen on 2026-12-18
+# This script starts a client two seconds before a seeder, so that its offers arrive in that window. Seen on 2026-12-18
 # with Node.js 26.10 on Linux.
-# Ends with 0 while the other client has nothing after 40 s, 1 if it has the file, 77 if it cannot run.
+# Exit codes: 0 if the client has no data after 40 s, 1 if it has the file, 77 if the script cannot run.
 set -u
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,6 +1,6 @@
-# Looks at all packets of this host's network card, and tells where a torrent is spoken of: in the DHT (BEP 5), in local
-# discovery (BEP 14), and whether its connections offer or use peer exchange (BEP 11). Usage: capture.py INTERFACE INFO_HASH...
-# (hex). A line of JSON at SIGTERM: for each hash the packets of each kind. Refuses: to read encrypted connections.
+# Captures packets on an interface and counts those that mention a torrent: DHT (BEP 5), LSD (BEP 14), and
+# connections that offer or use PEX (BEP 11). Encrypted connections are not decoded.
+# Usage: capture.py INTERFACE HEX_INFO_HASH...   On SIGTERM, prints the counts per info-hash as one JSON line.
 import json
 import signal
 import socket
@@ -16,7 +16,7 @@ def udp(payload):
     for info_hash, seen in hashes.items():
         if payload.startswith(b"BT-SEARCH"):
             seen["lsd"] += info_hash.hex().encode() in payload.lower()
-        # Messages of the DHT are dictionaries; trackers' begin with numbers.
+        # DHT messages are bencoded dictionaries, while UDP tracker packets start with a number.
         elif payload.startswith(b"d"):
             seen["dht"] += info_hash in payload
 

@@ -1,6 +1,6 @@
-# libtorrent's own binding with the ways to peers that a scenario gives it. One argument, JSON: listen, folder, sources
-# (.torrent files, magnet links), settings, node (of the DHT). With `make` first it writes a torrent instead: make v1|v2|hybrid
-# FILE TORRENT TRACKER; prints its info_hash as handshakes have it, and its magnet link.
+# Runs libtorrent with the peer sources that a scenario enables. The only argument is JSON with the keys listen,
+# folder, sources (.torrent files and magnet links), settings and node (a DHT node).
+# `make v1|v2|hybrid FILE TORRENT TRACKER` creates a torrent instead, and prints its info-hash and magnet link.
 import json
 import os
 import signal
@@ -23,9 +23,9 @@ def make(version, path, torrent, tracker):
     print(json.dumps({"infoHash": str(info_hash), "magnet": lt.make_magnet_uri(info)}))
 
 
-def run(wish):
+def run(options):
     settings = {
-        "listen_interfaces": wish["listen"],
+        "listen_interfaces": options["listen"],
         "enable_dht": False,
         "enable_lsd": False,
         "enable_upnp": False,
@@ -36,19 +36,19 @@ def run(wish):
         | lt.alert.category_t.error_notification
         | lt.alert.category_t.connect_notification
         | lt.alert.category_t.status_notification,
-        **wish.get("settings", {}),
+        **options.get("settings", {}),
     }
     session = lt.session(settings)
-    if "node" in wish:
-        host, port = wish["node"].rsplit(":", 1)
+    if "node" in options:
+        host, port = options["node"].rsplit(":", 1)
         session.add_dht_node((host, int(port)))
-    for source in wish.get("sources", []):
+    for source in options.get("sources", []):
         if source.startswith("magnet:"):
             params = lt.parse_magnet_uri(source)
         else:
             params = lt.add_torrent_params()
             params.ti = lt.torrent_info(source)
-        params.save_path = wish["folder"]
+        params.save_path = options["folder"]
         params.flags &= ~lt.torrent_flags.auto_managed
         params.flags &= ~lt.torrent_flags.paused
         session.add_torrent(params)

@@ -1,7 +1,7 @@
-"""A program in another language and library: Python's grpcio with stubs made from the schema.
+"""Tests the tracker API from Python, with grpcio and stubs generated from the schema.
 
 usage: grpc-client.py STUBS HOST:PORT TOKEN
-STUBS: folder of the generated modules. Prints a line of JSON for each step: name and failure, null if it went well.
+STUBS is the folder of the generated modules. Prints one JSON line per step, with its name and its failure or null.
 """
 import json
 import sys

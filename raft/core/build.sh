@@ -1,10 +1,10 @@
 #!/bin/sh
-# Builds raft.wasm.br from this folder. Same sources and same Go, same bytes: core.test.ts compares.
+# Builds raft.wasm.br from this folder. The build is reproducible, and a test compares it with the committed file.
 # Usage: build.sh [output.wasm]  (default: builds ../raft.wasm and compresses it to ../raft.wasm.br)
 set -eu
 cd "$(dirname "$0")"
 out="${1:-../raft.wasm}"
-# The toolchain is the one go.mod names, never a newer one that happens to be installed.
+# Use exactly the Go version in go.mod, even if a newer one is installed.
 GOTOOLCHAIN="go$(sed -n 's/^go //p' go.mod)" GOOS=wasip1 GOARCH=wasm GOFLAGS=-mod=readonly \
   go build -buildmode=c-shared -buildvcs=false -trimpath -ldflags="-s -w -buildid=" -o "$out" .
 if [ $# -eq 0 ]; then

@@ -31,7 +31,7 @@ export const imageConfig = (version: string, revision: string): ImageConfig => (
   User: `${USER}:${USER}`,
   Labels: {
     'org.opencontainers.image.title': 'skep',
-    'org.opencontainers.image.description': 'A BitTorrent tracker cluster that survives losing a machine',
+    'org.opencontainers.image.description': 'A highly available BitTorrent tracker, replicated with Raft',
     'org.opencontainers.image.licenses': 'MIT',
     'org.opencontainers.image.version': version,
     'org.opencontainers.image.revision': revision,

@@ -24,7 +24,7 @@ test('names the top senders during packet loss and keeps the same names for one 
     lossWarning.update(5, () => honest, nowMs)
     assert.match(
       lossWarning.warnings().join(),
-      /from 198\.51\.100\.0\/24 \(40 %\), 2001:db8:7::\/48 \(20 %\)$/,
+      /were 198\.51\.100\.0\/24 \(40 %\), 2001:db8:7::\/48 \(20 %\)$/,
     )
   }
   lossWarning.update(5, () => flood, 61_000)

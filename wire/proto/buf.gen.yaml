@@ -1,4 +1,5 @@
-# npm run generate -- proto. JavaScript with declarations, because generated TypeScript has enums, which do not erase.
+# Used by `npm run generate -- proto`. The output is JavaScript with declarations, because generated TypeScript has
+# enums, which Node.js cannot strip.
 version: v2
 clean: true
 plugins:
@@ -7,5 +8,5 @@ plugins:
     opt:
       - target=js+dts
       - import_extension=js
-      # The package of protovalidate brings its own.
+      # The protovalidate package ships its own generated code.
       - rewrite_imports=./buf/validate/*_pb.js:@bufbuild/protovalidate/gen

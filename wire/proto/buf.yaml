@@ -1,9 +1,9 @@
 version: v2
 lint:
   use: [STANDARD]
-  # An event may be written in JSON as BEP 3 spells it, which takes an alias in small letters.
+  # Lowercase enum aliases let JSON spell an event as BEP 3 does.
   except: [SERVICE_SUFFIX, ENUM_NO_ALLOW_ALIAS, ENUM_VALUE_PREFIX, ENUM_VALUE_UPPER_SNAKE_CASE, ENUM_ZERO_VALUE_SUFFIX]
-  # Not ours: the rules of protovalidate, for buf only.
+  # A copy of protovalidate's rules, which only buf reads.
   ignore: [buf]
   rpc_allow_google_protobuf_empty_requests: false
 breaking:

@@ -1,6 +1,5 @@
-# A BitTorrent client made of libtorrent's own binding: seeds or downloads torrents by their trackers only, and says what
-# trackers answered. Asked by HTTP it says when it will announce again, and does so at once. Refuses: every other way to find
-# peers.
+# A libtorrent client that finds peers only through trackers and logs their responses.
+# Its HTTP control port reports the time of the next announce and can force a reannounce.
 import http.server
 import json
 import signal
@@ -38,7 +37,7 @@ for torrent in sys.argv[4:]:
 
 
 def told(handle):
-    """The first tracker, as the first local address and the v1 hash see it; `next` is null before the first try ended."""
+    """Returns the first tracker's status for the first local address and the v1 hash. `next` is null until the first attempt ends."""
     endpoints = handle.trackers()[0]["endpoints"]
     if not endpoints:
         return {"fails": 0, "next": None, "text": ""}
@@ -65,7 +64,7 @@ class Ask(http.server.BaseHTTPRequestHandler):
 
 if ask != "-":
     address, port = ask.rsplit(":", 1)
-    # HTTPServer would look up the name of its address first, for ten seconds where nobody answers.
+    # HTTPServer does a reverse DNS lookup of its address, which takes ten seconds without a DNS server.
     web = socketserver.TCPServer((address, int(port)), Ask)
     threading.Thread(target=web.serve_forever, daemon=True).start()
 

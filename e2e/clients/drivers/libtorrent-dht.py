@@ -1,5 +1,6 @@
-# libtorrent with the DHT as its only way to peers, on one machine. Usage: libtorrent-dht.py FOLDER ADDRESS:PORT BOOTSTRAP TORRENT...
-# where BOOTSTRAP is ADDRESS:PORT or -, and TORRENT a file or a magnet link. Says `nodes N` once it knows one, and `finished`.
+# A libtorrent client that finds peers only through the DHT. Prints `nodes N` once it knows a node, and `finished` when done.
+# Usage: libtorrent-dht.py FOLDER ADDRESS:PORT BOOTSTRAP TORRENT...
+# BOOTSTRAP is ADDRESS:PORT or -. TORRENT is a file or a magnet link.
 import sys
 import time
 
@@ -28,8 +29,8 @@ for _ in until_told_to_end():
     if known > nodes:
         print(f"nodes {known}", flush=True)
         nodes = known
-    # By itself it would announce a single torrent every quarter of an hour. Each announce brings alerts, which end the
-    # wait above: without a pause it would use up what an agent answers one address, and everybody here has the same.
+    # By default, libtorrent announces a torrent only every 15 minutes. Each forced announce raises alerts that end the wait
+    # above. Without this pause, the loop would exceed the agent's per-address rate limit, which all test nodes share.
     if nodes > 0 and time.monotonic() > announced + 1:
         announced = time.monotonic()
         for handle in handles:

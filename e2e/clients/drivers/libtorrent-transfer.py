@@ -1,5 +1,5 @@
-# A BitTorrent client made of libtorrent's own binding that knows one peer, or none, and has no other way to find any: it says
-# "done" once it has all of the torrent. Usage: libtorrent-transfer.py FOLDER PORT TORRENT|MAGNET [PEER'S PORT]. Refuses: trackers.
+# A libtorrent client without trackers or peer discovery. It connects to at most one given peer, and prints "done" when
+# the torrent is complete. Usage: libtorrent-transfer.py FOLDER PORT TORRENT|MAGNET [PEER_PORT]
 import sys
 
 import libtorrent as lt
@@ -24,6 +24,6 @@ for _ in until_told_to_end():
         if isinstance(alert, lt.cache_flushed_alert):
             print("done", flush=True)
     if not said and handle.status().is_seeding:
-        # What is hashed need not be in its file yet.
+        # A verified piece may not have been written to its file yet.
         said = True
         handle.flush_cache()

@@ -1,26 +1,26 @@
-# A session of libtorrent's own binding that finds peers in no way but those that a test turns on, and its torrents.
+# Creates libtorrent sessions with all peer discovery disabled unless a test enables it, and adds torrents to them.
 import signal
 
 import libtorrent as lt
 
 
 def open_session(listen, alerts, **more):
-    """`listen`: ADDRESS:PORT; `more`: settings of libtorrent."""
-    ways = ("enable_dht", "enable_lsd", "enable_upnp", "enable_natpmp")
+    """Creates a session. `listen` is ADDRESS:PORT, and `more` overrides libtorrent settings."""
+    discovery = ("enable_dht", "enable_lsd", "enable_upnp", "enable_natpmp")
     return lt.session(
         {
             "listen_interfaces": listen,
-            # Everybody here has one address.
+            # All test peers share one IP address.
             "allow_multiple_connections_per_ip": True,
             "alert_mask": lt.alert.category_t.status_notification | lt.alert.category_t.error_notification | alerts,
-            **dict.fromkeys(ways, False),
+            **dict.fromkeys(discovery, False),
             **more,
         }
     )
 
 
 def add(session, torrent, folder):
-    """`torrent`: a file or a magnet link. It begins at once."""
+    """Adds and starts a torrent, given as a file or a magnet link."""
     if torrent.startswith("magnet:"):
         params = lt.parse_magnet_uri(torrent)
     else:
@@ -33,7 +33,7 @@ def add(session, torrent, folder):
 
 
 def until_told_to_end():
-    """Yields until SIGTERM comes."""
+    """Yields until the process receives SIGTERM."""
     ended = []
     signal.signal(signal.SIGTERM, lambda *_: ended.append(True))
     while not ended:

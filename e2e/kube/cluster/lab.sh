@@ -1,26 +1,26 @@
 #!/bin/bash
-# A Kubernetes cluster for tests: one control plane and NODES nodes (default 3), each node with its own containerd,
-# kubelet, kube-proxy and network, all inside one mount, network and pid namespace that has no link to the machine's own
-# network. `down` kills the first process of that namespace, and with it every server, container, mount, address and
-# firewall rule goes. lab.ts calls this; it needs root, BIN (what servers.ts got), STATE (a folder it may delete), and `up` NODE.
+# A Kubernetes test cluster with one control plane and NODES nodes (default 3). Each node has its own containerd, kubelet,
+# kube-proxy and network. Everything runs in private mount, network and PID namespaces without a link to the host's network.
+# `down` kills the namespaces' init process, which removes every server, container, mount, address and firewall rule.
+# lab.ts calls this script as root with BIN (from servers.ts), STATE (a folder that it may delete) and, for `up`, NODE.
 #
 #   lab.sh up                 start, load $BIN/images/*.tar on each node, apply base.yaml, wait for DNS
 #   lab.sh down               stop and remove everything but $BIN
-#   lab.sh exec CMD...        run CMD beside the API server (KUBECONFIG set; cluster and pod addresses can be reached)
-#   lab.sh client N CMD...    run CMD on a host of its own outside the cluster (10.200.0.20N, N = 1..3; 1 also has .211 to .218)
+#   lab.sh exec CMD...        run CMD in the API server's network, with KUBECONFIG set and routes to pods and Services
+#   lab.sh client N CMD...    run CMD on external host N (10.200.0.20N, N = 1..3; host 1 also has .211 to .218)
 #   lab.sh on NODE CMD...     run CMD in a node's network
 #   lab.sh load TAR...        import images on each node
-#   lab.sh crash NODE ID      kill a container's first process, as a bug of its own would
-#   lab.sh kill NODE          cut a node's power; its disk stays
-#   lab.sh start NODE         and turn it on again
-#   lab.sh cut NODE|heal NODE unplug a node's network cable and plug it in again
+#   lab.sh crash NODE ID      kill a container's main process
+#   lab.sh kill NODE          power a node off, keeping its disk
+#   lab.sh start NODE         power a node on
+#   lab.sh cut NODE|heal NODE disconnect or reconnect a node's network
 set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
 : "${BIN:?folder of the built servers}" "${STATE:?folder for the state of the cluster}"
 S=$STATE NODES=${NODES:-3} PROXYMODE=${PROXYMODE:-iptables}
 NET=10.200.0 SVC=10.96.0.0/16 APIIP=10.96.0.1 DNSIP=10.96.0.10 PODNET=10.244
 CG=$(basename "$S") CONTROLLERS="cpu cpuacct cpuset memory devices freezer blkio pids systemd" # of cgroup v1
-# The kubelet sets these for the whole machine; they are put back by `down`.
+# The kubelet changes these sysctls for the whole machine. `down` restores them.
 SYSCTLS="vm.overcommit_memory vm.panic_on_oom kernel.panic kernel.panic_on_oops kernel.keys.root_maxkeys kernel.keys.root_maxbytes"
 export KUBECONFIG=$S/admin.conf PATH=$BIN:$PATH NODES PROXYMODE BIN STATE
 [ ! -e "$S/nodes" ] || NODES=$(cat "$S/nodes")
@@ -124,12 +124,12 @@ K
 
 keep() { # LOG CMD...: run for good
   local log=$1; shift
-  (while :; do "$@" >>$log 2>&1 || true; echo "$(date -Is) $1 left, starting it again" >>$log; sleep .5; done) &
+  (while :; do "$@" >>$log 2>&1 || true; echo "$(date -Is) $1 exited; restarting it" >>$log; sleep .5; done) &
 }
 
 reap() { trap 'exit 0' TERM; while :; do sleep 1000 & wait $! || true; done; }
 
-# The servers need little, but at once: on a busy machine nodes would count as lost. Pods have a weight of their own.
+# The servers get a high CPU weight, because nodes would be marked NotReady on a busy machine. Pods have their own weight.
 first() { echo -10 >/proc/self/autogroup 2>/dev/null || true; }
 
 node() { # I: first process of a node
@@ -140,7 +140,7 @@ node() { # I: first process of a node
     mkdir -p /sys/fs/cgroup/$c/$CG/node$i
     [ $c != cpuset ] || for d in $CG $CG/node$i; do for f in cpus mems; do cat /sys/fs/cgroup/cpuset/cpuset.$f >/sys/fs/cgroup/cpuset/$d/cpuset.$f; done; done
   done
-  echo 8192 >/sys/fs/cgroup/cpu/$CG/cpu.shares # else all pods together weigh as much as one process of the machine
+  echo 8192 >/sys/fs/cgroup/cpu/$CG/cpu.shares # otherwise all pods together get the CPU weight of one host process
   sysctl -qw net.ipv4.ip_forward=1 net.bridge.bridge-nf-call-iptables=1
   keep $D/log/containerd.log containerd -c $D/containerd.toml
   keep $D/log/kubelet.log $BIN/kubelet --config=$D/kubelet.yaml --kubeconfig=$S/kubelet-node$i.conf --hostname-override=node$i --node-ip=$NET.1$i --root-dir=$D/kubelet --cert-dir=$D/certs
@@ -213,7 +213,7 @@ inside() { nsenter -t $(cat $S/init.pid) -m -n -p -- "$@"; }
 bounded() { # SECONDS WHAT CMD...: until it succeeds
   local end=$((SECONDS + $1)) what=$2; shift 2
   until "$@" >/dev/null 2>&1; do
-    [ $SECONDS -lt $end ] || { echo "lab.sh: $what: not in time" >&2; exit 1; }
+    [ $SECONDS -lt $end ] || { echo "lab.sh: $what: timed out" >&2; exit 1; }
     sleep .1
   done
   echo "$what after $((SECONDS - t0)) s"
@@ -221,7 +221,7 @@ bounded() { # SECONDS WHAT CMD...: until it succeeds
 
 case ${1:-} in
 up)
-  [ ! -e $S/init.pid ] || { echo "lab.sh: already up, or left over: lab.sh down" >&2; exit 1; }
+  [ ! -e $S/init.pid ] || { echo "lab.sh: a cluster is already running or was not cleaned up; run lab.sh down" >&2; exit 1; }
   t0=$SECONDS; mkdir -p $S/etcd $S/log; echo $NODES >$S/nodes
   for k in $SYSCTLS; do echo "$k=$(sysctl -n $k)"; done >$S/sysctls
   pki; proxyconf $S/proxy.yaml node1; for i in $(seq $NODES); do nodeconf $i; done
@@ -244,7 +244,7 @@ up)
 init) init ;;
 node) node $2 ;;
 exec) shift; exec nsenter -t $(cat $S/init.pid) -n -- "$@" ;;
-# Its network alone: browsers need the /proc that they are in.
+# Enter only the network namespace, because browsers need a /proc that matches their PID namespace.
 on) n=$2; shift 2; exec nsenter --net=/proc/$(cat $S/init.pid)/root/run/netns/$n -- "$@" ;;
 client) n=$2; shift 2; exec "$HERE/lab.sh" on client$n "$@" ;;
 load) shift; load "$@" ;;

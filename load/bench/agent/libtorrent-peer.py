@@ -1,5 +1,5 @@
-# libtorrent at its best for a benchmark: plain TCP, no other ways to find peers than trackers, everything else as it comes.
-# Usage: libtorrent-peer.py FOLDER ADDRESS:PORT seed|leech TORRENT... Refuses: to check what a seeder has.
+# libtorrent as a benchmark peer: plain TCP, trackers as the only peer source, and otherwise default settings.
+# Usage: libtorrent-peer.py FOLDER ADDRESS:PORT seed|leech TORRENT...   A seeder skips the hash check.
 import signal
 import sys
 

@@ -1,9 +1,8 @@
 /*
- * The physical limit: receives batches, answers each request with as many bytes as a tracker would, sends batches.
- * No tracker logic at all, so what a real tracker costs above this is its own. Linux, IPv4.
- * Refuses: to be right; its peers and counts mean nothing.
+ * The baseline for UDP benchmarks (Linux, IPv4). It receives and sends in batches, and responds to each request with as
+ * many bytes as a tracker would. It has no tracker logic, and the peers and counts in its responses are meaningless.
  *
- * Usage: echo PORT PEERS     (PEERS: compact peers in every announce answer)
+ * Usage: echo PORT PEERS     (PEERS: number of compact peers in each announce response)
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>

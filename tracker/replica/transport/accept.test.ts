@@ -95,7 +95,7 @@ test('plain TCP and TLS without the key are rejected', () =>
     plain.on('error', () => {})
     plain.write('GET / HTTP/1.1\r\n\r\n')
     await a!.until(() => a!.events.length === 1)
-    assert.match(a!.events[0]!, /^turned away: no TLS handshake with a network key/)
+    assert.match(a!.events[0]!, /^rejected incoming: the TLS handshake with a network key failed/)
     const certificate = tlsConnect({ port, host: '127.0.0.1', rejectUnauthorized: false })
     await new Promise<void>((resolve) => certificate.on('error', () => resolve()))
     await a!.until(() => a!.events.length === 2)
@@ -310,7 +310,7 @@ test('a server that presents a certificate instead of the key is not trusted', a
 
 test('an empty key ring, or one with more than 8 keys, is rejected', () => {
   assert.throws(() => parseKeyFile('\n \n'), /no network key/)
-  assert.throws(() => parseKeyFile('k\n'.repeat(9)), /8 are the most/)
+  assert.throws(() => parseKeyFile('k\n'.repeat(9)), /the maximum is 8/)
 })
 
 test('a PSK identity is deterministic, differs per key and does not contain the key', () => {

@@ -59,7 +59,7 @@ test('a connection that does not authenticate in time is evicted', (t) => {
   t.mock.timers.tick(4)
   assert.deepEqual(evicted, [])
   t.mock.timers.tick(1)
-  assert.deepEqual(evicted, ['slow late'])
+  assert.deepEqual(evicted, ['slow timeout'])
   assert.equal(limiter.count, 0)
 })
 

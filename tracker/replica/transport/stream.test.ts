@@ -96,7 +96,7 @@ each('a broken stream resumes at the chunk that the receiver requests', () =>
     b!.transport.setFault(1, { cut: 'in', untilMs: now + 20 })
     await assert.rejects(out.end(), (e) => e instanceof StreamFailed && !e.rejected)
     await assert.rejects(out.write(Buffer.from('b')), StreamFailed)
-    assert.match(b!.events.at(-1)!, /^broken: cut by a fault/)
+    assert.match(b!.events.at(-1)!, /^broken: blocked by an injected fault/)
     await a!.connected(2)
     const second = collectingSink(b!, 1)
     b!.sink = () => second.sink

@@ -45,7 +45,7 @@ test('the printed replay command reproduces the run', () => {
     '--canary',
     'skip-fsync',
     '--faults',
-    'kill,jump',
+    'kill,jumpClock',
   ]
   const run = runOf(readOptions(args, 0)!, 7)
   const typed = replay(run).split(' ').slice(4)

@@ -94,8 +94,10 @@ export class ConnectionIds {
     return good
   }
 
-  /** `hash` for an IPv4 address, unrolled like `Hashing.hashFiveWords` because almost every datagram needs it. */
-  // biome-ignore format: a round is four lines, for eyes that compare them
+  /**
+   * `hash` for an IPv4 address, unrolled like `Hashing.hashFiveWords` because almost every datagram needs it.
+   */
+  // biome-ignore format: four lines per round are easier to compare with the specification
   private hash4(window: number, address: number): void {
     const fresh = window >= this.keySinceWindow
     const k0 = fresh ? this.k0 : this.old0, k1 = fresh ? this.k1 : this.old1, w = window | 0

@@ -126,7 +126,7 @@ export class Hashing {
    * loop. tracker/swarm/credentials/connection-id.ts has a similar copy, and
    * tracker/swarm/table/siphash.test.ts checks all of them against a reference.
    */
-  // biome-ignore format: a round is four lines, for eyes that compare them
+  // biome-ignore format: four lines per round are easier to compare with the specification
   private hashFiveWords(words: Int32Array, at: number): number {
     const m0 = words[at]!, m1 = words[at + 1]!, m2 = words[at + 2]!, m3 = words[at + 3]!, m4 = words[at + 4]!
     let v0 = this.k0, v1 = this.k1, v2 = this.k2 ^ 0x6c796765, v3 = this.k3 ^ 0x74656462

@@ -51,7 +51,7 @@ test('an empty standalone replica creates a cluster', () => {
 
 test('an initialized directory resumes only under its own name', () => {
   assert.equal(step('r0', {}, [], { identity }), 'resume c1')
-  assert.match(step('r1', {}, [], { identity }), /^refuse: .*belongs to "r0"/)
+  assert.match(step('r1', {}, [], { identity }), /^fail: .*belongs to "r0"/)
 })
 
 test('the lowest name creates the cluster once all initial members are reachable and empty', () => {
@@ -68,8 +68,8 @@ test('an existing cluster is joined, even by the lowest name after it lost its d
 })
 
 test('rejects two different clusters, and a member list without this replica', () => {
-  assert.match(step('r0', { r1: of('c1'), r2: of('c2') }), /^refuse: .*c1.*c2/)
-  assert.match(step('r7', {}), /^refuse: .*"r7"/)
+  assert.match(step('r0', { r1: of('c1'), r2: of('c2') }), /^fail: .*c1.*c2/)
+  assert.match(step('r7', {}), /^fail: .*"r7"/)
 })
 
 test('names misconfigured replicas and says what to correct', () => {
@@ -82,7 +82,7 @@ test('names misconfigured replicas and says what to correct', () => {
     step('r0', { r1: EMPTY, r2: { kind: 'empty', name: 'r7' } }),
     /^wait: the replica at the address of "r2" is named "r7"/,
   )
-  assert.match(step('r0', { r1: { kind: 'wrong key' }, r2 }), /^wait: "r1": another network key/)
+  assert.match(step('r0', { r1: { kind: 'wrong key' }, r2 }), /^wait: "r1": different network key/)
   assert.match(step('r0', { r1: { kind: 'certificate', reason: 'too old' }, r2 }), /^wait: "r1": too old/)
 })
 
@@ -129,7 +129,7 @@ test('a record is accepted only by a listed member that is empty or has one from
   assert.equal(take('r1', null), '6 forming')
   assert.equal(take('r1', mine('older', 'r0', 'forming')), '6 forming')
   assert.match(take('r1', mine('older', 'a0', 'forming')), /another cluster, created by "a0"/)
-  assert.match(take('r1', mine('older', 'r0')), /belongs to cluster older already/)
+  assert.match(take('r1', mine('older', 'r0')), /already belongs to cluster older/)
   assert.match(take('r9', null), /"r9" is not an initial member/)
   assert.match(take('r1', null, ['r1', 'r2']), /different --initial-members \(r1, r2\) than "r0"/)
   assert.match(take('r1', null, ['r0', 'r1', 'r2'], true), /--join, so it cannot bootstrap a new cluster/)
@@ -152,7 +152,10 @@ test('at most one replica creates the cluster, whichever replicas respond', () =
 
 test('identities round-trip; member IDs have 52 bits and are never 0', () => {
   assert.deepEqual(decodeIdentity(encodeIdentity(identity), 1), identity)
-  assert.throws(() => decodeIdentity(Buffer.from('{"version":2}'), 1), /works at level 2.* up to 1: install/)
+  assert.throws(
+    () => decodeIdentity(Buffer.from('{"version":2}'), 1),
+    /has cluster version 2.* up to 1: install/,
+  )
   fc.assert(
     fc.property(fc.integer(), fc.integer(), (high, low) => {
       const id = memberIdOf(high, low)

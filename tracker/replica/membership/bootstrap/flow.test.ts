@@ -133,7 +133,11 @@ class TestCluster {
       },
       randomWord: () => this.random.word(),
       maxClusterVersion: this.supportedVersion(name),
-      createBootstrapRecord: (clusterId, clusterVersion) => ({ maxClusterVersion: clusterVersion, clusterId, room: 1 }),
+      createBootstrapRecord: (clusterId, clusterVersion) => ({
+        maxClusterVersion: clusterVersion,
+        clusterId,
+        room: 1,
+      }),
       checkCompatibility: () => this.checkCompatibility(name),
       pause: () => new Promise((resolve) => setImmediate(resolve)),
       onStatus: (message) => void r.statusMessages.push(message),
@@ -180,7 +184,8 @@ class TestCluster {
       if (this.crash !== null && this.crashed !== null) {
         await this.crashed
         const { identityResponse } = this.crash
-        if (this.replicas.get(identityResponse)!.createBootstrapRecord === null) await this.start(identityResponse)
+        if (this.replicas.get(identityResponse)!.createBootstrapRecord === null)
+          await this.start(identityResponse)
       }
       if ([...this.replicas.values()].every((r) => r.identity !== null || r.refused !== '')) return true
     }
@@ -268,7 +273,10 @@ test('a crash of any replica before any step still results in one cluster', asyn
       const cluster = new TestCluster(THREE, at)
       cluster.crash = { at, identityResponse, lost: false }
       for (const name of THREE) await cluster.start(name)
-      assert.ok(await cluster.settle(), `the bootstrap never finishes after ${identityResponse} crashes before step ${at}`)
+      assert.ok(
+        await cluster.settle(),
+        `the bootstrap never finishes after ${identityResponse} crashes before step ${at}`,
+      )
       assertOneCluster(cluster)
       cluster.stop()
       maxSteps = Math.max(maxSteps, at)
@@ -317,10 +325,11 @@ test('a different member list, a wrong key or too little memory blocks bootstrap
   keys.wrongKeys.add('r1')
   await keys.start('r0')
   await keys.settle(10)
-  assert.match(keys.replicas.get('r0')!.statusMessages.join('\n'), /"r1": another network key/)
+  assert.match(keys.replicas.get('r0')!.statusMessages.join('\n'), /"r1": different network key/)
   keys.stop()
   const small = new TestCluster(THREE)
-  small.checkCompatibility = (name) => (name === 'r2' ? 'too little memory: start it with --memory 2GiB' : null)
+  small.checkCompatibility = (name) =>
+    name === 'r2' ? 'too little memory: start it with --memory 2GiB' : null
   for (const name of THREE) await small.start(name)
   assert.equal(await small.settle(30), false)
   assert.match(small.replicas.get('r0')!.statusMessages.join('\n'), /"r2": too little memory/)
@@ -336,7 +345,11 @@ test('a cluster bootstraps at the highest version that all initial members suppo
     assert.equal(await cluster.settle(30), true)
     for (const { identity } of cluster.replicas.values()) {
       assert.equal((identity!.birth as { maxClusterVersion: number }).maxClusterVersion, oldest)
-      assert.equal(identity!.version, oldest, 'an older release rejects the data directory of a newer cluster')
+      assert.equal(
+        identity!.version,
+        oldest,
+        'an older release rejects the data directory of a newer cluster',
+      )
     }
     cluster.stop()
   }
@@ -446,8 +459,12 @@ test('malformed requests and responses decode to null', () => {
     '{"v":1,"ask":"pledge"}',
   ])
     assert.equal(decodeMembershipQuery(Buffer.from(text)), null)
-  const bad = { v: 1, query: 'pledge', sendProposal: { clusterId: 'a', createBootstrapRecord: 1, initialMembers: [{ name: 3 }] } }
+  const bad = {
+    v: 1,
+    query: 'pledge',
+    sendProposal: { clusterId: 'a', createBootstrapRecord: 1, initialMembers: [{ name: 3 }] },
+  }
   assert.equal(decodeMembershipQuery(Buffer.from(JSON.stringify(bad))), null)
   assert.equal(decodeMembershipResponse(Buffer.from('{"v":1,"is":"done","sentence":"x","members":{}}')), null)
-  assert.deepEqual(decodeMembershipQuery(encodeMembershipQuery({ ask: 'who' })), { v: 1, query: 'who' })
+  assert.deepEqual(decodeMembershipQuery(encodeMembershipQuery({ ask: 'who' })), { v: 1, ask: 'who' })
 })
