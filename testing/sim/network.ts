@@ -132,7 +132,7 @@ export class Network<T> {
     this.link(from, to).clearMs = this.clock.now() + ms
   }
 
-  heal(from: number, to: number): void {
+  healLink(from: number, to: number): void {
     this.link(from, to).cut = false
   }
 

@@ -484,7 +484,7 @@ export class Cluster {
   }
 
   restoreLink(from: number, to: number): void {
-    this.connections.network.heal(from, to)
+    this.connections.network.healLink(from, to)
     this.trace.note(from, 'restoreLink', to)
   }
 
