@@ -1,3 +1,5 @@
+// Tests the proxy through which the web UI reaches the cluster API.
+
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'

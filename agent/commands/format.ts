@@ -30,7 +30,7 @@ type Column = {
   readonly text: (torrent: TorrentRow) => string
 }
 
-export const rate = (bytesPerSecond: number): string =>
+const rate = (bytesPerSecond: number): string =>
   bytesPerSecond < 1 ? '-' : `${size(Math.round(bytesPerSecond))}/s`
 
 /** Formats a fraction as a percentage. Rounds down, so that 100% always means complete. */

@@ -9,7 +9,7 @@ import type { LocalPeers } from '../discovery/local/local.ts'
 import type { Signer } from '../discovery/trackers/signer.ts'
 import type { Trackers } from '../discovery/trackers/trackers.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
-import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
+import type { TorrentRecordStore } from './state/state-store.ts'
 
 export type SessionContext = {
   readonly log: Logger
@@ -35,5 +35,3 @@ export type SessionContext = {
   /** Returns Unix time in milliseconds. */
   readonly now: () => number
 }
-
-export type { TorrentRecord }

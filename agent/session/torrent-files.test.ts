@@ -1,3 +1,5 @@
+// Tests how a torrent reacts when its files change during a check.
+
 import assert from 'node:assert/strict'
 import { existsSync, renameSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'

@@ -97,7 +97,6 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
 
     const folder = config.publishDir === null ? null : await openPublishDir(config.publishDir, config)
     const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
-    const { name, version } = { name: config.name ?? 'agent', version: options.version }
     const freeSpace = new FreeSpaceMonitor(downloadDir)
     await freeSpace.refresh()
     const stopping = new AbortController()
@@ -107,16 +106,15 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
       return publishing
     })
     const commands = new CommandHandler({
-      ...{ freeSpace, signal: stopping.signal },
-      ...{
-        context: shared,
-        session,
-        allowedPaths,
-        downloadDir,
-        name,
-        version,
-        services: context.services ?? [],
-      },
+      freeSpace,
+      signal: stopping.signal,
+      context: shared,
+      session,
+      allowedPaths,
+      downloadDir,
+      name: config.name ?? 'agent',
+      version: options.version,
+      services: context.services ?? [],
       hasCluster: (context.cluster ?? null) !== null,
       addressPolicy: (url) => newAddressPolicy([url]),
     })

@@ -1,9 +1,6 @@
-// Reads the CPU time and memory use of processes from /proc. On systems without /proc, the values are 0 and
-// `known` is false.
+// Reads the CPU time and memory use of processes from /proc. On systems without /proc, the values are 0.
 
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
-
-export const known = existsSync('/proc/self/schedstat')
+import { readdirSync, readFileSync } from 'node:fs'
 
 const read = (path: string): string => {
   try {

@@ -149,5 +149,5 @@ function Page({ found, filtered }: { found: ListedSwarms; filtered: boolean }) {
   )
 }
 
-export const hexOf = (base64: string): string =>
+const hexOf = (base64: string): string =>
   Array.from(atob(base64), (one) => one.charCodeAt(0).toString(16).padStart(2, '0')).join('')

@@ -22,7 +22,7 @@ export const hasProblem = (row: TorrentRow): boolean => row.state === 'failed' |
 /** True for a magnet link whose metadata is still unknown. False for a torrent with no files selected. */
 export const isUnknown = ({ sizeBytes, progress }: TorrentRow): boolean => sizeBytes === 0 && progress === 0
 
-export function matchesFilter(row: TorrentRow, filter: Filter): boolean {
+function matchesFilter(row: TorrentRow, filter: Filter): boolean {
   switch (filter) {
     case 'all':
       return true

@@ -57,8 +57,6 @@ export const visibleTorrents = computed(() => {
   const label = allLabels.value.find((candidate) => candidate === chosen.label) ?? null
   return select(transfers.torrents.values(), { ...chosen, label })
 })
-/** Returns all torrents, ignoring the current filter. */
-export const allTorrents = (): TorrentRow[] => [...transfers.torrents.values()]
 
 export const filterCounts = computed(() => {
   version.value

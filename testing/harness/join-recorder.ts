@@ -6,7 +6,7 @@ import type { UdpClient } from './udp-client.ts'
 import { forEachConcurrent } from './wait.ts'
 
 /** Maximum swarm size, small enough for one response of 1,472 bytes to list every peer. */
-export const MAX_SWARM_SIZE = 200
+const MAX_SWARM_SIZE = 200
 /** Maximum number of info hashes per scrape. */
 const MAX_SCRAPE_HASHES = 70
 const RESPONSE_TIMEOUT_MS = 3000

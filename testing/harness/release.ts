@@ -32,7 +32,7 @@ export const THIS_TREE: Tree = { root: ROOT, node: process.execPath, version: ve
 export const deprecatedFlags = (args: readonly string[]): string[] =>
   args.map((arg) => arg.replace(/(?<=^--)[\w-]+/, (flag) => deprecatedName(ALIASES.tracker.options, flag)))
 
-export function versionOf(root: string): string {
+function versionOf(root: string): string {
   return (JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { version: string }).version
 }
 

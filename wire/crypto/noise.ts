@@ -14,7 +14,7 @@ const NAME = 'Noise_NK_25519_ChaChaPoly_SHA256'
 export const KEY_BYTES = 32
 const TAG_BYTES = 16
 /** Size of a handshake message without a payload. */
-export const HANDSHAKE_BYTES = KEY_BYTES + TAG_BYTES
+const HANDSHAKE_BYTES = KEY_BYTES + TAG_BYTES
 const EMPTY = new Uint8Array(0)
 
 /** CipherState for one direction: a key and a nonce counter. */

@@ -15,7 +15,7 @@ export const K = 8
 /** Size of the first bucket. Sizes halve down to K. Larger buckets save lookups a hop or two. */
 const FIRST_BUCKET_SIZE = 128
 const MAX_REPLACEMENTS = 8
-export const FRESH_MS = 15 * 60_000
+const FRESH_MS = 15 * 60_000
 const BAD_FAILURES = 2
 /** Delay before retrying a node after one timeout, which may have been packet loss. */
 const RETRY_MS = 15_000

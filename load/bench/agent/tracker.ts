@@ -11,8 +11,6 @@ const INTERVAL_SECONDS = 1800
 /** Maximum number of peers in a response. It must cover the largest simulated swarm. */
 const MAX_PEERS = 400
 
-export type Arrival = { readonly port: number; readonly infoHash: string; readonly left: number }
-
 export type BenchTracker = {
   readonly url: string
   /**

@@ -133,92 +133,46 @@ export function printCluster(results: ClusterResults): string {
   const { joins, etcd, mix, bytes, outages, moves, transfer } = results
   const parts: string[] = []
   if (joins !== undefined) parts.push(joinsTable(joins))
-  if (etcd !== undefined)
-    parts.push(
-      table(
-        [
-          'etcd, three members, 64-byte puts',
-          'puts/s',
-          'CPU us',
-          'cores',
-          'generator',
-          'p50 ms',
-          'p99 ms',
-          'failed',
-        ],
-        [
-          [
-            ...[
-              'gRPC, 512 concurrent',
-              short(etcd.putsPerSecond),
-              fixed(etcd.cpuUs, 0),
-              fixed(etcd.clusterCores),
-            ],
-            ...[fixed(etcd.generatorCores), fixed(etcd.p50Ms, 1), fixed(etcd.p99Ms, 1), String(etcd.failed)],
-          ],
-        ],
-      ),
-    )
+  if (etcd !== undefined) parts.push(etcdTable(etcd))
   if (mix !== undefined) parts.push(mixTable(mix))
-  if (bytes !== undefined)
-    parts.push(
-      table(
-        ['bytes', 'in the log', 'on a link', 'counted'],
-        bytes.map(({ name, logBytes, linkBytes, count }) => [
-          name,
-          fixed(logBytes),
-          fixed(linkBytes),
-          short(count),
-        ]),
-      ),
-    )
-  if (outages.length > 0)
-    parts.push(
-      table(
-        [
-          'leader killed, outage in ms',
-          'kills',
-          'detection',
-          'joins: median',
-          'worst',
-          'any response: median',
-          'worst',
-          'unanswered',
-        ],
-        outages.map((row) => [
-          ...[
-            `keepalive ${row.keepaliveMs} ms`,
-            String(row.kills),
-            String(ELECTION_TIMEOUT_HEARTBEATS * row.keepaliveMs),
-            ...ms(row.joinOutageMs),
-            ...ms(row.outageMs),
-          ],
-          `${row.unanswered} of ${row.requested}`,
-        ]),
-      ),
-    )
-  if (moves !== undefined)
-    parts.push(
-      table(
-        [
-          'leadership transfer, ms',
-          'moves',
-          'max latency: median',
-          'worst',
-          'before: median',
-          'worst',
-          'unanswered',
-        ],
-        [
-          [
-            ...['planned', String(moves.moves), ...ms(moves.longestMs), ...ms(moves.baselineMs)],
-            `${moves.unanswered} of ${moves.requested}`,
-          ],
-        ],
-      ),
-    )
+  if (bytes !== undefined) parts.push(bytesTable(bytes))
+  if (outages.length > 0) parts.push(outagesTable(outages))
+  if (moves !== undefined) parts.push(movesTable(moves))
   if (transfer !== undefined) parts.push(transferTable(transfer))
   return parts.map((part) => `\n${part}\n`).join('')
+}
+
+function etcdTable(etcd: NonNullable<ClusterResults['etcd']>): string {
+  const head = ['puts/s', 'CPU us', 'cores', 'generator', 'p50 ms', 'p99 ms', 'failed']
+  const cost = [fixed(etcd.cpuUs, 0), fixed(etcd.clusterCores), fixed(etcd.generatorCores)]
+  const latency = [fixed(etcd.p50Ms, 1), fixed(etcd.p99Ms, 1)]
+  const row = ['gRPC, 512 concurrent', short(etcd.putsPerSecond), ...cost, ...latency, String(etcd.failed)]
+  return table(['etcd, three members, 64-byte puts', ...head], [row])
+}
+
+function bytesTable(bytes: NonNullable<ClusterResults['bytes']>): string {
+  const rows = bytes.map((row) => [row.name, fixed(row.logBytes), fixed(row.linkBytes), short(row.count)])
+  return table(['bytes', 'in the log', 'on a link', 'counted'], rows)
+}
+
+function outagesTable(outages: ClusterResults['outages']): string {
+  const head = ['kills', 'detection', 'joins: median', 'worst', 'any response: median', 'worst', 'unanswered']
+  const rows = outages.map((row) => [
+    `keepalive ${row.keepaliveMs} ms`,
+    String(row.kills),
+    String(ELECTION_TIMEOUT_HEARTBEATS * row.keepaliveMs),
+    ...ms(row.joinOutageMs),
+    ...ms(row.outageMs),
+    `${row.unanswered} of ${row.requested}`,
+  ])
+  return table(['leader killed, outage in ms', ...head], rows)
+}
+
+function movesTable(moves: NonNullable<ClusterResults['moves']>): string {
+  const head = ['moves', 'max latency: median', 'worst', 'before: median', 'worst', 'unanswered']
+  const unanswered = `${moves.unanswered} of ${moves.requested}`
+  const row = ['planned', String(moves.moves), ...ms(moves.longestMs), ...ms(moves.baselineMs), unanswered]
+  return table(['leadership transfer, ms', ...head], [row])
 }
 
 function joinsTable(joins: readonly LoadRow[]): string {

@@ -21,7 +21,7 @@ const ID_RENEW_MS = 45_000
  * A request without a response for this long counts as unanswered. The tracker never holds a request this
  * long.
  */
-export const RESPONSE_TIMEOUT_MS = 6000
+const RESPONSE_TIMEOUT_MS = 6000
 /** How long a request is remembered, so that a late response can still be matched to it. */
 const LATE_RESPONSE_MS = 90_000
 const SWEEP_MS = 250

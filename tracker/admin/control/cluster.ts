@@ -3,18 +3,23 @@
 
 import { setTimeout as wait } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import { Code, ConnectError, type ConnectRouter } from '@connectrpc/connect'
+import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from '@connectrpc/connect'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
-import { AccessList, AccessOperation, Cluster, type StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import {
+  AccessList,
+  AccessOperation,
+  Cluster,
+  type StatusResponseSchema,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { LiveConfig } from '../../config/overrides.ts'
 import { ALLOW, DENY, type AccessOperation as Operation } from '../../swarm/table/access.ts'
 import { type AnyList, DENIED_NETWORKS } from '../../swarm/table/networks.ts'
 import type { Changes } from './changes.ts'
 import { credentialHandlers } from './credential-handlers.ts'
+import { assertChanged } from './errors.ts'
 import { type MemberCalls, membershipHandlers } from './membership-handlers.ts'
 import { settingsChange, settingsMessage } from './settings.ts'
 import { type Top, topMessage } from './top.ts'
-import { assertChanged } from './errors.ts'
 
 export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
 
@@ -136,42 +141,52 @@ export const clusterRoutes =
         const { torrents, peers } = changes.swarms()
         return { torrents: BigInt(torrents), peers: BigInt(peers) }
       },
-      async drain({ forMs, undo }, { signal }) {
-        if (forMs > MAX_DRAIN_MS)
-          throw new ConnectError(`for_ms must be 0 to ${MAX_DRAIN_MS}`, Code.InvalidArgument)
-        return { message: await replica.drain(forMs, undo, signal) }
-      },
-      stop({ purge, keepControl }) {
-        if (keepControl && purge)
-          throw new ConnectError('purge and keep_control cannot be combined', Code.InvalidArgument)
-        if (purge && replica.stopped())
-          throw new ConnectError(
-            'this replica is stopped and cannot leave its cluster: start it first (skep ctl start)',
-            Code.FailedPrecondition,
-          )
-        // Throws if the replica is not a member yet: others may be waiting for it to bootstrap, and it has no
-        // state to restart from.
-        if (keepControl && !replica.stopped()) requireMember()
-        replica.stop(purge, keepControl)
-        return {}
-      },
-      start() {
-        if (replica.stopped()) replica.start()
-        return {}
-      },
-      getConfiguration: () => ({ options: replica.setup.listOptions() }),
-      changeConfiguration({ changes }) {
-        if (!replica.stopped())
-          throw new ConnectError(
-            'options can be changed only while the replica is stopped; run skep ctl stop --standby first',
-            Code.FailedPrecondition,
-          )
-        const problem = replica.setup.change(changes)
-        if (problem !== '') throw new ConnectError(problem, Code.InvalidArgument)
-        return { options: replica.setup.listOptions() }
-      },
+      ...lifecycleHandlers(replica, requireMember),
     })
   }
+
+/** Returns the handlers that drain, stop, reconfigure and start this replica. */
+function lifecycleHandlers(
+  replica: ControlledReplica,
+  requireMember: () => MemberOperations,
+): Partial<ServiceImpl<typeof Cluster>> {
+  return {
+    async drain({ forMs, undo }, { signal }) {
+      if (forMs > MAX_DRAIN_MS)
+        throw new ConnectError(`for_ms must be 0 to ${MAX_DRAIN_MS}`, Code.InvalidArgument)
+      return { message: await replica.drain(forMs, undo, signal) }
+    },
+    stop({ purge, keepControl }) {
+      if (keepControl && purge)
+        throw new ConnectError('purge and keep_control cannot be combined', Code.InvalidArgument)
+      if (purge && replica.stopped())
+        throw new ConnectError(
+          'this replica is stopped and cannot leave its cluster: start it first (skep ctl start)',
+          Code.FailedPrecondition,
+        )
+      // Throws if the replica is not a member yet: others may be waiting for it to bootstrap, and it has no
+      // state to restart from.
+      if (keepControl && !replica.stopped()) requireMember()
+      replica.stop(purge, keepControl)
+      return {}
+    },
+    start() {
+      if (replica.stopped()) replica.start()
+      return {}
+    },
+    getConfiguration: () => ({ options: replica.setup.listOptions() }),
+    changeConfiguration({ changes }) {
+      if (!replica.stopped())
+        throw new ConnectError(
+          'options can be changed only while the replica is stopped; run skep ctl stop --standby first',
+          Code.FailedPrecondition,
+        )
+      const problem = replica.setup.change(changes)
+      if (problem !== '') throw new ConnectError(problem, Code.InvalidArgument)
+      return { options: replica.setup.listOptions() }
+    },
+  }
+}
 
 function listOf(list: AccessList): AnyList {
   if (list === AccessList.ALLOW) return ALLOW

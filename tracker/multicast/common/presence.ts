@@ -111,7 +111,7 @@ export const addressesOn = ({ hosts }: ReplicaState, link: Link): string[] =>
  * Returns one announce URL per tier, UDP first, so that clients fail over in order. Uses the client's IP
  * family if any replica has it.
  */
-export function tiersOf(replicas: readonly Neighbor[], v6: boolean): string[][] {
+function tiersOf(replicas: readonly Neighbor[], v6: boolean): string[][] {
   const endpoints = (family6: boolean): { host: string; udpPort: number; httpPort: number }[] =>
     replicas.flatMap(({ addresses, udpPort, httpPort }) => {
       const host = addresses.find((address) => address.includes(':') === family6)

@@ -42,7 +42,7 @@ const IPV6_MULTICAST_ALL = 29
 /** Requested receive buffer size for each socket. */
 const BUFFER_BYTES = 1 << 20
 /** Datagrams per system call. */
-export const BATCH = 32
+const BATCH = 32
 
 const { words: scratch, address: scratchAddress } = pin()
 const scratchBytes = new Uint8Array(scratch.buffer)

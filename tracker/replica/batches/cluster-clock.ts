@@ -3,7 +3,7 @@
 // stalled disk.
 
 /** Maximum amount by which one entry advances the clock. */
-export const MAX_STEP_MS = 2000
+const MAX_STEP_MS = 2000
 
 export class ClusterClock {
   private clusterTimeMs: number

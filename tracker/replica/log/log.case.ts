@@ -19,7 +19,7 @@ export type LogLocation = {
 export const OPTIONS = { group: 0, allowUnsyncedWrites: false }
 export const CONF = { voters: [1], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false }
 
-export const entry = (index: number, term: number, size = 10): Entry => ({
+const entry = (index: number, term: number, size = 10): Entry => ({
   index,
   term,
   type: 0,
@@ -43,7 +43,7 @@ export const describeLog = (log: LogStore): unknown => ({
 })
 
 /** Wraps a disk so that its store fails as `fault.now` specifies. */
-export const withFault = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after' | 'open' }): LogDisk => {
+const withFault = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after' | 'open' }): LogDisk => {
   const openStore = async (): Promise<KeyValue> => {
     if (fault.now === 'open') throw new Error('ENOSPC: no space left on device')
     const kv = await disk.openStore()
@@ -63,7 +63,7 @@ export const withFault = (disk: LogDisk, fault: { now: 'none' | 'before' | 'afte
 }
 
 /** Returns a proxy for `disk` with some methods overridden. */
-export const replaced = (disk: LogDisk, calls: Partial<LogDisk>): LogDisk =>
+const replaced = (disk: LogDisk, calls: Partial<LogDisk>): LogDisk =>
   new Proxy(disk, {
     get: (target, name) => {
       const own = calls[name as keyof LogDisk] ?? target[name as keyof LogDisk]

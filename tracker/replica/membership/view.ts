@@ -2,9 +2,9 @@
 // and quorum. requests.ts and plan.ts make the decisions.
 
 import type { ConfChange, ConfChangeStep, ConfState, Progress } from '@skep/raft'
-import type { Member as Served } from '../member.ts'
 import { type Directory, encodeContext, type Member, nameOf } from '../directory/directory.ts'
 import { numbersOf } from '../directory/numbers.ts'
+import type { Member as Served } from '../member.ts'
 
 /**
  * The leader's view of the cluster. On other members, only `self`, `leader` and `directory` are meaningful.
@@ -21,7 +21,10 @@ export type ClusterView = {
   readonly progress: readonly Progress[]
   /** Time since each member's last frame. Members that were never heard from are absent. */
   readonly msSinceContact: ReadonlyMap<number, number>
-  /** A member that is silent for longer is considered dead. Equals the keepalive interval times `maxMissedKeepalives`. */
+  /**
+   * A member that is silent for longer is considered dead. Equals the keepalive interval times
+   * `maxMissedKeepalives`.
+   */
   readonly deadAfterMs: number
   /**
    * Learners are promoted automatically up to this many voters. Explicit promotions are subject only to the
@@ -63,7 +66,7 @@ export const viewFromMember = (
   }
 }
 /** Maximum lag, in entries, at which a member counts as caught up. */
-export const CAUGHT_UP_ENTRIES = 256
+const CAUGHT_UP_ENTRIES = 256
 
 /** The result of a membership request or of automatic planning. */
 export type MembershipStep =
@@ -136,7 +139,7 @@ export const describeSilence = (v: ClusterView, id: number): string => {
   return ms === undefined ? 'no contact since this leader was elected' : `silent for ${seconds(ms)}`
 }
 
-export const seconds = (ms: number): string =>
+const seconds = (ms: number): string =>
   ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms / 1000)} s`
 
 export const names = (v: ClusterView, ids: readonly number[]): string =>

@@ -7,27 +7,36 @@
 // accepts them. Unsent frames are not kept: Raft retransmits its messages, and batches are resent.
 
 import type { LookupFunction, Socket } from 'node:net'
-import { backoffMs } from './backoff.ts'
-import { dial } from './dial.ts'
-import { type Frame, HEADER_BYTES, HELLO, MAX_FRAME_BYTES, PING, PONG, REJECTED, WELCOME } from './frames/frame.ts'
-import { decodeRejection, encodeHello, type Rejection } from './frames/frame-body.ts'
-import type { FrameWriter } from './frame-writer.ts'
 import {
   CA_REMOVAL_GRACE_MS,
+  type CredentialId,
   type DialFailure,
   type DialRoute,
   isCredentialActive,
   moreInformativeFailure,
   nextRoute,
-  type CredentialId,
   routesTo,
   type Security,
 } from './auth/security.ts'
-import { type Address, BULK, type Channel, type Peer } from './frames/types.ts'
+import { backoffMs } from './backoff.ts'
 import { type Counters, FramedConnection } from './connection.ts'
+import { dial } from './dial.ts'
+import type { FrameWriter } from './frame-writer.ts'
+import {
+  type Frame,
+  HEADER_BYTES,
+  HELLO,
+  MAX_FRAME_BYTES,
+  PING,
+  PONG,
+  REJECTED,
+  WELCOME,
+} from './frames/frame.ts'
+import { decodeRejection, encodeHello, type Rejection } from './frames/frame-body.ts'
+import { type Address, BULK, type Channel, type Peer } from './frames/types.ts'
 
 /** Time limit from the DNS lookup to the WELCOME frame. */
-export const CONNECT_TIMEOUT_MS = 3000
+const CONNECT_TIMEOUT_MS = 3000
 /** Multiplier of the bulk channel's liveness timeout, because its responses queue behind chunks. */
 const BULK_TIMEOUT_FACTOR = 10
 /**
@@ -123,7 +132,8 @@ export class Link {
   setAlternativeAddress(alternativeAddress: Address | null): void {
     const { host = '', port = 0 } = this.alternativeAddress ?? {}
     this.alternativeAddress = alternativeAddress
-    if (alternativeAddress === null || (alternativeAddress.host === host && alternativeAddress.port === port)) return
+    if (alternativeAddress === null || (alternativeAddress.host === host && alternativeAddress.port === port))
+      return
     if (this.state !== 'stopped' && this.state !== 'up') this.redialAt(alternativeAddress)
   }
 
@@ -168,7 +178,8 @@ export class Link {
     if (connection === null) return
     const { channel, deadAfterMs, writer, peer } = this.options
     const timeoutMs = channel === BULK ? deadAfterMs * BULK_TIMEOUT_FACTOR : deadAfterMs
-    const lastActivityMs = channel === BULK ? Math.max(connection.lastContactMs, connection.lastWriteMs) : connection.lastContactMs
+    const lastActivityMs =
+      channel === BULK ? Math.max(connection.lastContactMs, connection.lastWriteMs) : connection.lastContactMs
     const revocationReason = this.revocationReason(nowMs)
     if (revocationReason !== '') connection.close(revocationReason)
     else if (nowMs - lastActivityMs > timeoutMs)
@@ -201,13 +212,20 @@ export class Link {
    */
   private upgradeToCertificate(connection: FramedConnection, nowMs: number): void {
     const { security, lookup, peer, writer, tlsPort } = this.options
-    const usesTrustedCertificate = this.route?.auth === 'certificate' && this.untrustedSinceMs === Number.POSITIVE_INFINITY
+    const usesTrustedCertificate =
+      this.route?.auth === 'certificate' && this.untrustedSinceMs === Number.POSITIVE_INFINITY
     const route = routesTo(security, this.currentAddress, tlsPort())[0]
     if (usesTrustedCertificate || route?.auth !== 'certificate' || nowMs < this.certificatesFromMs) return
     // Allow only one such dial at a time.
     this.certificatesFromMs = Number.POSITIVE_INFINITY
     const socket = dial(
-      { route, security, lookup, name: writer.self.name, expectedMember: { name: peer.name, host: this.currentAddress.host } },
+      {
+        route,
+        security,
+        lookup,
+        name: writer.self.name,
+        expectedMember: { name: peer.name, host: this.currentAddress.host },
+      },
       (opened, credential) => {
         clearTimeout(timeout)
         this.retryCertificates()
@@ -230,10 +248,15 @@ export class Link {
   private dial(): void {
     const { peer, security, tlsPort, now } = this.options
     if (this.state !== 'refused') this.state = 'dialing'
-    const defaultAddress = this.alternativeAddress !== null && this.failures % 2 === 1 ? this.alternativeAddress : peer.address
+    const defaultAddress =
+      this.alternativeAddress !== null && this.failures % 2 === 1 ? this.alternativeAddress : peer.address
     this.currentAddress = this.observedAddress ?? defaultAddress
     const byKey = security === 'plain' || security.certificates?.required !== true
-    this.routes = routesTo(security, this.currentAddress, byKey && now() < this.certificatesFromMs ? 0 : tlsPort())
+    this.routes = routesTo(
+      security,
+      this.currentAddress,
+      byKey && now() < this.certificatesFromMs ? 0 : tlsPort(),
+    )
     this.failed = null
     this.tryRoute(0)
   }
@@ -250,7 +273,13 @@ export class Link {
     const current = (): boolean => this.attempt === attempt && this.state !== 'stopped'
     this.limit(attempt)
     this.socket = dial(
-      { route, security, lookup, name: writer.self.name, expectedMember: { name: peer.name, host: this.currentAddress.host } },
+      {
+        route,
+        security,
+        lookup,
+        name: writer.self.name,
+        expectedMember: { name: peer.name, host: this.currentAddress.host },
+      },
       (socket, credential) => {
         if (current()) this.opened(socket, credential, attempt)
         else socket.destroy()
@@ -265,7 +294,10 @@ export class Link {
     clearTimeout(this.timer)
     this.timer = setTimeout(() => {
       if (this.attempt === attempt && this.state !== 'stopped')
-        this.onRouteFailed({ wrongKey: false, message: `the handshake timed out after ${CONNECT_TIMEOUT_MS} ms` })
+        this.onRouteFailed({
+          wrongKey: false,
+          message: `the handshake timed out after ${CONNECT_TIMEOUT_MS} ms`,
+        })
     }, CONNECT_TIMEOUT_MS)
   }
 
@@ -276,7 +308,8 @@ export class Link {
   private onRouteFailed(failure: DialFailure): void {
     const { route } = this
     const next = nextRoute(this.routes, this.routeIndex, failure)
-    if (route?.auth === 'certificate') this.certificatesFromMs = this.options.now() + certificateRetryMs(failure)
+    if (route?.auth === 'certificate')
+      this.certificatesFromMs = this.options.now() + certificateRetryMs(failure)
     if (route !== undefined && failure.certificate === true) this.options.onUntrusted(failure, route)
     this.failed = moreInformativeFailure(this.failed, failure)
     if (next < 0) {
@@ -328,7 +361,8 @@ export class Link {
   private receive(connection: FramedConnection, frame: Frame): void {
     const { writer, peer } = this.options
     // The peer pings to check whether this incarnation is alive when another one connects with the same ID.
-    if (this.connection !== null && frame.kind === PING) writer.writeEcho(connection, PONG, peer.id, frame.sentUs)
+    if (this.connection !== null && frame.kind === PING)
+      writer.writeEcho(connection, PONG, peer.id, frame.sentUs)
     else if (this.connection !== null) this.options.reply(frame)
     else if (frame.kind === WELCOME) {
       clearTimeout(this.timer)

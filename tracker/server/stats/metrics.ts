@@ -112,7 +112,7 @@ export type Metric = {
   readonly read: (values: MetricValues) => number | Readonly<Record<string, number>> | null
 }
 
-export const ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as const
+const ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as const
 
 export const snakeCase = (name: string): string => name.replace(/[A-Z]/g, (c) => `_${c.toLowerCase()}`)
 

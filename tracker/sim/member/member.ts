@@ -3,47 +3,47 @@
 // replica/thread/main-loop.ts) with one in virtual time.
 
 import type { ConfState, Entry } from '@skep/raft'
-import { runEventLoop, newEventLoopStats } from '../../replica/event-loop.ts'
-import type { LogStore } from '../../replica/log/log.ts'
-import { LogWriteFailed } from '../../replica/log/log.ts'
-import { openLog } from '../../replica/log/store.ts'
-import { Member as ReplicaMember } from '../../replica/member.ts'
-import type { Identity } from '../../replica/membership/bootstrap/decide.ts'
-import { type Bootstrap, firstDirectory } from '../../replica/membership/bootstrap/flow.ts'
-import { MembershipController } from '../../replica/membership/controller.ts'
 import { checkAdmission, idsOf } from '../../replica/directory/directory.ts'
-import { admitClusterVersion } from '../../replica/membership/cluster-version.ts'
 import {
   admitIncarnation,
   IncarnationRegistry,
   IncarnationRejected,
 } from '../../replica/directory/incarnations.ts'
 import { MembersMachine } from '../../replica/directory/members-machine.ts'
+import { newEventLoopStats, runEventLoop } from '../../replica/event-loop.ts'
+import type { LogStore } from '../../replica/log/log.ts'
+import { LogWriteFailed } from '../../replica/log/log.ts'
+import { openLog } from '../../replica/log/store.ts'
+import { Member as ReplicaMember } from '../../replica/member.ts'
+import type { Identity } from '../../replica/membership/bootstrap/decide.ts'
+import { type Bootstrap, firstDirectory } from '../../replica/membership/bootstrap/flow.ts'
+import { admitClusterVersion } from '../../replica/membership/cluster-version.ts'
+import { MembershipController } from '../../replica/membership/controller.ts'
 import type { MembershipRequest } from '../../replica/membership/requests.ts'
 import { restoreSnapshot } from '../../replica/ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../../replica/snapshot/streams.ts'
-import type { MemberReports } from '../../replica/thread/common/status-report.ts'
 import type { PendingRingBatch, RingFeed } from '../../replica/thread/changes/feed.ts'
 import { Roster } from '../../replica/thread/common/roster.ts'
+import type { MemberReports } from '../../replica/thread/common/status-report.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import { SERVING, STARTING, STOPPING, WAITING } from '../../threads/state.ts'
-import { SimulatedNetwork } from './member-network.ts'
-import { numberOfAddress } from '../host.ts'
 import { simulatedBootstrap } from '../bootstrap.ts'
 import { canaryIncarnation, canaryLog, canaryRejection } from '../canaries.ts'
-import { feedOf, memberReportsOf, viewOf } from './member-components.ts'
 import {
   type Frame,
   KEEPALIVE_MS,
-  type Member,
   MAX_MISSED_KEEPALIVES,
+  type Member,
   type NodeEnvironment,
+  numberOfAddress,
 } from '../host.ts'
 import { leaderTurn } from '../restores.ts'
+import { feedOf, memberReportsOf, viewOf } from './member-components.ts'
+import { SimulatedNetwork } from './member-network.ts'
 import { observedMachine } from './observed-machine.ts'
 
-export const COMMIT_TIMEOUT_MS = 3500
+const COMMIT_TIMEOUT_MS = 3500
 const LINGER_MS = 2
 /** How long a graceful stop waits for work in progress. */
 const STOP_WAIT_MS = 3000
@@ -526,4 +526,4 @@ class SimulatedMember implements Member {
   }
 }
 
-export const CHANGES = ['add', 'promote', 'demote', 'remove', 'transfer'] as const
+const CHANGES = ['add', 'promote', 'demote', 'remove', 'transfer'] as const

@@ -4,10 +4,10 @@
 import { type Core, loadCore, RaftPanic } from '@skep/raft'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Cluster } from '../cluster.ts'
-import { describePlan, drawPlan, type Fault, Faults } from './faults.ts'
-import { startMember } from '../member/member.ts'
-import type { Canary } from '../host.ts'
 import type { EventKind } from '../env/trace.ts'
+import type { Canary } from '../host.ts'
+import { startMember } from '../member/member.ts'
+import { describePlan, drawPlan, type Fault, Faults } from './faults.ts'
 
 export type RunOptions = {
   readonly seed: number
@@ -40,7 +40,7 @@ export type Outcome = {
 
 const TICK_MS = 100
 /** Time limit after healing for all clients to get a response and all members to converge. */
-export const PROGRESS_TIMEOUT_MS = 30_000
+const PROGRESS_TIMEOUT_MS = 30_000
 /** Time limit for an undisturbed cluster to bootstrap. */
 const BOOTSTRAP_TIMEOUT_MS = 10_000
 const QUIET_MS = 500
@@ -150,7 +150,9 @@ export const heal = async (cluster: Cluster): Promise<number> => {
   await until(cluster, () => timedOut() || clients.every((c, i) => c.responded > before[i]!))
   clients.forEach((c, i) => {
     if (c.responded === before[i]! && checkers.violation === null)
-      checkers.fail(`no progress: client ${c.number} got no response within ${PROGRESS_TIMEOUT_MS} ms after the faults were cleared`)
+      checkers.fail(
+        `no progress: client ${c.number} got no response within ${PROGRESS_TIMEOUT_MS} ms after the faults were cleared`,
+      )
   })
   for (const client of clients) client.stopRequesting()
   // Compare applied indexes too, because membership changes are not in the history but do affect the table.

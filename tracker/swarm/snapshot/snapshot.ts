@@ -6,6 +6,8 @@
 // bytes, and checksum. The data follows, padded to a multiple of 4 bytes. The FIRST chunk holds a JSON
 // manifest with the limits and the used bytes per buffer. The LAST chunk holds the number of chunks.
 
+import { outgrownIndex } from '../peers/torrent-index.ts'
+import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { BLOCK } from '../table/cow.ts'
 import {
   ACCOUNT_WORDS,
@@ -25,9 +27,7 @@ import {
   NETWORK_WORDS,
   RECORD,
 } from '../table/layout.ts'
-import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { BUFFER_NAMES, type Store } from '../table/store.ts'
-import { outgrownIndex } from '../peers/torrent-index.ts'
 
 const MAGIC = 0x534b4350 // "SKCP"
 const FIRST = 0xf1
@@ -43,7 +43,7 @@ export class SnapshotDamaged extends Error {
 type Manifest = { readonly version: 1; readonly limits: Limits; readonly used: readonly number[] }
 
 /** Returns a non-cryptographic checksum that detects flipped, missing or swapped words. */
-export function checksum(bytes: Uint8Array): number {
+function checksum(bytes: Uint8Array): number {
   let h = 0x9e3779b1 ^ bytes.length
   const words = bytes.length >>> 2
   const aligned = (bytes.byteOffset & 3) === 0 ? bytes : Uint8Array.from(bytes)
@@ -238,7 +238,8 @@ export class Restorer {
   }
 
   /**
-   * Writes the cluster version last, because readers load the hash key as soon as they see it (tracker/swarm/table/hashing.ts).
+   * Writes the cluster version last, because readers load the hash key as soon as they see it
+   * (tracker/swarm/table/hashing.ts).
    */
   private restoreControl(data: Uint8Array): void {
     const words = new Int32Array(Uint8Array.from(data).buffer)
@@ -270,7 +271,8 @@ export class Restorer {
   /** Completes the restore. Throws if the last chunk is missing or the cluster version is unsupported. */
   finish(): void {
     if (!this.done) throw new SnapshotDamaged(`the snapshot is truncated after ${this.count} chunks`)
-    if (this.store.clusterVersion > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(this.store.clusterVersion)
+    if (this.store.clusterVersion > MAX_CLUSTER_VERSION)
+      throw new ClusterVersionUnsupported(this.store.clusterVersion)
     this.store.hashing.refresh()
   }
 }

@@ -63,7 +63,9 @@ export function publicationRecord(
 ): Int32Array<ArrayBuffer> {
   const name = new TextEncoder().encode(metadata.name)
   if (name.length === 0 || name.length > MAX_PUBLICATION_NAME_BYTES)
-    throw new RangeError(`a torrent name must have 1 to ${MAX_PUBLICATION_NAME_BYTES} bytes, got ${name.length}`)
+    throw new RangeError(
+      `a torrent name must have 1 to ${MAX_PUBLICATION_NAME_BYTES} bytes, got ${name.length}`,
+    )
   const words = new Int32Array(publicationWords(name.length))
   const bytes = new Uint8Array(words.buffer)
   words[0] = name.length | (metadata.private ? PRIVATE : 0) | (metadata.byToken ? BY_TOKEN : 0)
@@ -173,7 +175,7 @@ function copyOnWrite(store: Store, number: number): void {
 /** Publication states of a torrent. */
 export const UNPUBLISHED = 0
 export const OPEN = 1
-export const CLOSED = 2
+const CLOSED = 2
 
 /**
  * Returns OPEN, CLOSED (private, BEP 27) or UNPUBLISHED. The same consistency rule applies as for

@@ -14,7 +14,14 @@ import { addressOf } from '../../../replica/directory/directory.ts'
 import type { ClusterClient } from '../common/client.ts'
 import type { CtlContext, CtlSubcommand } from '../common/subcommand.ts'
 import { bad, type Finding, fair, findingsTable, good, readNumber, readText } from './check-result.ts'
-import { checkClock, checkConntrack, checkMemory, mtuFinding, receiveBufferFinding, checkDiskSync } from './host-checks.ts'
+import {
+  checkClock,
+  checkConntrack,
+  checkDiskSync,
+  checkMemory,
+  mtuFinding,
+  receiveBufferFinding,
+} from './host-checks.ts'
 
 export const DOCTOR_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -47,7 +54,7 @@ const jsonOf = ({ verdict, message, fix }: Finding): object => ({ verdict, what:
 /** Hint for authentication problems. The token is derived from the network key. */
 const KEY_HINT = "set --network-key-file to the replica's key, or --data-dir to its data directory"
 
-export async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<Finding[]> {
+async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<Finding[]> {
   const status = await client.status({}, { timeoutMs: 5000 }).catch((error: unknown) => error as Error)
   const report = status instanceof Error ? null : status
   return [
@@ -192,7 +199,10 @@ async function disk(config: TrackerConfig): Promise<Finding> {
     const message = `${Math.floor(free / 1024 ** 2)} MiB free under ${config.dataDir}`
     return free >= MIN_FREE_DISK_BYTES
       ? good(message)
-      : fair(message, 'new peers cannot be stored on a full disk; keep several times --snapshot-log-size free')
+      : fair(
+          message,
+          'new peers cannot be stored on a full disk; keep several times --snapshot-log-size free',
+        )
   } catch {
     return fair(
       `data directory ${config.dataDir} does not exist`,

@@ -62,7 +62,7 @@ export const SCRAPE = 1
  * Hard limit on peers per response, regardless of numwant and settings. It keeps a compact response under 20
  * KiB.
  */
-export const MAX_PEERS = 1000
+const MAX_PEERS = 1000
 const PEERS_BYTES = MAX_PEERS * 18
 const IPV4_AND_IPV6 = 3
 /**

@@ -49,7 +49,7 @@ const html = (body: string): Page => ({ status: 200, type: 'text/html; charset=u
 const acceptsHtml = (accept: string): boolean =>
   /(^|[\s,])text\/html\s*(,|;(?!\s*q=0(\.0*)?\s*(,|$))|$)/i.test(accept)
 
-export const PATHS = ['/', '/announce', '/scrape', '/app', '/stats', '/metrics', '/livez', '/readyz'] as const
+const PATHS = ['/', '/announce', '/scrape', '/app', '/stats', '/metrics', '/livez', '/readyz'] as const
 
 /** Renders the resource at `path`, adapted to the request's Host and Accept headers. */
 export async function renderPage(

@@ -22,7 +22,7 @@
 export const HEADER_BYTES = 64
 /** Maximum size of a frame, including the header. */
 export const MAX_FRAME_BYTES = 16 * 1024 * 1024
-export const FORMAT = 1
+const FORMAT = 1
 
 /** An encoded raftpb.Message. */
 export const RAFT = 1
@@ -50,7 +50,8 @@ export const PONG = 13
 export const QUERY = 14
 export const RESPONSE = 15
 /**
- * A message from one member's front end to another's. Cluster versions below RELAY_MIN_VERSION do not support it.
+ * A message from one member's front end to another's. Cluster versions below RELAY_MIN_VERSION do not support
+ * it.
  */
 export const RELAY = 16
 const LAST_KIND = RELAY
@@ -71,7 +72,9 @@ export type Stamp = {
   isLeader: boolean
   /** True if the sender's disk writes fail. If a majority reports this, the leader rejects changes. */
   diskFailing: boolean
-  /** Time since the leader's lease was last confirmed, or Infinity if it has none. Valid only if `isLeader`. */
+  /**
+   * Time since the leader's lease was last confirmed, or Infinity if it has none. Valid only if `isLeader`.
+   */
   leaseAgeMs: number
   /** The leader's commit index, not capped at the recipient's match index. Valid only if `isLeader`. */
   commit: number
@@ -128,7 +131,8 @@ export type Head = Pick<
 /** Returns the first 64 bits of a cluster ID (32 hexadecimal digits) as two halves, or zeros for ''. */
 export const clusterDigest = (clusterId: string): { high: number; low: number } => {
   if (clusterId === '') return { high: 0, low: 0 }
-  if (!/^[0-9a-f]{32}$/.test(clusterId)) throw new RangeError(`invalid cluster ID "${clusterId}": expected 32 hexadecimal digits`)
+  if (!/^[0-9a-f]{32}$/.test(clusterId))
+    throw new RangeError(`invalid cluster ID "${clusterId}": expected 32 hexadecimal digits`)
   return {
     high: Number.parseInt(clusterId.slice(0, 8), 16),
     low: Number.parseInt(clusterId.slice(8, 16), 16),
@@ -144,13 +148,18 @@ export const writeHeader = (
   bodyBytes: number,
 ): void => {
   if (bodyBytes > MAX_FRAME_BYTES - HEADER_BYTES)
-    throw new RangeError(`a frame of ${bodyBytes + HEADER_BYTES} bytes exceeds the maximum of ${MAX_FRAME_BYTES} bytes`)
+    throw new RangeError(
+      `a frame of ${bodyBytes + HEADER_BYTES} bytes exceeds the maximum of ${MAX_FRAME_BYTES} bytes`,
+    )
   const echo = stamp.echoUs >= 0
   const leaseUs = Math.ceil(stamp.leaseAgeMs * 1000)
   view.setUint32(at, bodyBytes, true)
   view.setUint8(at + 4, head.kind)
   view.setUint8(at + 5, head.maxClusterVersion)
-  view.setUint8(at + 6, (stamp.isLeader ? IS_LEADER : 0) | (stamp.diskFailing ? DISK_FAILING : 0) | (echo ? ECHO : 0))
+  view.setUint8(
+    at + 6,
+    (stamp.isLeader ? IS_LEADER : 0) | (stamp.diskFailing ? DISK_FAILING : 0) | (echo ? ECHO : 0),
+  )
   view.setUint8(at + 7, FORMAT)
   view.setUint32(at + 8, head.clusterHigh, false)
   view.setUint32(at + 12, head.clusterLow, false)
