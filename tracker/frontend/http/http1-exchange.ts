@@ -34,6 +34,15 @@ export function isIncompleteHead(text: string, at: number): boolean {
   return /[a-z\r]/i.test(text[at]!) && (lineFeed < 0 || text[lineFeed - 1] === '\r')
 }
 
+/**
+ * Percent-encodes unprintable bytes in the request line. Some clients send an info_hash as raw bytes, which
+ * Node rejects.
+ */
+const encodeRawBytes = (head: string): string =>
+  head.replace(/^[^\r\n]*/, (line) =>
+    line.replace(/[^ -~]/g, (byte) => `%${byte.charCodeAt(0).toString(16).padStart(2, '0')}`),
+  )
+
 export class Http1Exchange {
   /** The request head, once it is parsed and valid. */
   head: RequestHead | null = null
@@ -85,7 +94,8 @@ export class Http1Exchange {
     const blank = text.indexOf(BLANK_LINE, at)
     const end = blank < 0 ? text.length : blank + BLANK_LINE.length
     if (end - at > MAX_HEAD_BYTES) this.errorStatus = 431
-    else if (!this.parse(text.slice(at, end)) || this.request === undefined) this.errorStatus = 400
+    else if (!this.parse(encodeRawBytes(text.slice(at, end))) || this.request === undefined)
+      this.errorStatus = 400
     else if (this.request.httpVersionMajor !== 1) this.errorStatus = 505
     else {
       this.head = headOf(this.request)

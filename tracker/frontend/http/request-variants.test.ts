@@ -92,6 +92,13 @@ const CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
   ['an empty query', 'GET', '/announce?', 200, /failure reason.*info_hash is missing/],
   ['a short hash', 'GET', '/announce?info_hash=abc', 200, /failure reason.*20 bytes/],
   ['a plus in a hash', 'GET', `/scrape?info_hash=${'+'.repeat(20)}`, 200, /20: {20}d8:complete/],
+  [
+    'raw bytes in a hash',
+    'GET',
+    `/scrape?info_hash=${'\x01\xff'.repeat(10)}`,
+    200,
+    /20:(.\xff){10}d8:complete/,
+  ],
   ['a scrape', 'GET', scrape(1), 200, /^d5:filesd20:\0{20}d8:complete/],
   ['a scrape of 100 torrents', 'GET', scrape(100), 200, /20:c{20}d8:complete/],
   ['a disabled full scrape', 'GET', '/scrape', 200, /failure reason.*full scrape/],
