@@ -100,8 +100,10 @@ class TargetRunner {
 function play(suite: Suite, runners: readonly TargetRunner[], maxCases: number, endMs: number): void {
   let [turns, warm, lastProgressMs] = [0, 0, performance.now()]
   const isActive = (one: TargetRunner): boolean => one.failure === null && one.cases < maxCases
-  while (runners.some(isActive) && performance.now() < endMs) {
-    for (const one of runners) if (isActive(one) && performance.now() < endMs) one.run(maxCases)
+  // Every target gets its first turn, however slow the machine is.
+  const hasTime = (): boolean => turns === 0 || performance.now() < endMs
+  while (runners.some(isActive) && hasTime()) {
+    for (const one of runners) if (isActive(one) && hasTime()) one.run(maxCases)
     if (++turns === WARM_TURNS) warm = heap()
     if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) continue
     lastProgressMs = performance.now()
@@ -110,8 +112,8 @@ function play(suite: Suite, runners: readonly TargetRunner[], maxCases: number, 
   const grown = warm === 0 ? 0 : heap() - warm
   for (const { target, cases, milliseconds, failure } of runners) {
     const rate = ((cases / Math.max(1, milliseconds)) * 1000).toFixed(0)
-    if (failure === null && cases > 0) suite.pass(target.name, `: ${cases} cases, ${rate}/s`)
-    else suite.fail(target.name, failure ?? 'the time limit was reached before the first case of this target')
+    if (failure === null) suite.pass(target.name, `: ${cases} cases, ${rate}/s`)
+    else suite.fail(target.name, failure)
   }
   if (runners.some(isActive)) print(`  the time limit was reached before ${maxCases} cases`)
   if (grown > MAX_HEAP_GROWTH_BYTES) suite.fail('memory', `the heap grew by ${grown} bytes`)
