@@ -298,6 +298,23 @@ describe('sharing and adoption', CONCURRENT, () => {
     f.assertFiles(mine)
   })
 
+  test("remove keeps an empty directory that is another torrent's folder", async (t) => {
+    const [f, outer, inner] = [await Fixture.start(t), album(), film()]
+    await f.download(outer)
+    await f.add(inner, { folder: f.path('album') })
+    await f.removeData(outer)
+    assert.deepEqual(fs.readdirSync(f.path('album')), [])
+  })
+
+  test("move keeps an empty directory that becomes the torrent's own folder", async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent)
+    await f.run('pause', torrent)
+    for (const { path } of torrent.files) fs.rmSync(f.path(path))
+    await f.move(torrent, 'album')
+    assert.deepEqual(fs.readdirSync(f.path('album')), [])
+  })
+
   test('the next start finishes a remove with data that a crash has interrupted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)

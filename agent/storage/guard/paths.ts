@@ -105,15 +105,18 @@ export class Paths {
 
   /**
    * Removes empty directories, deepest first: those that the agent created, and those above the files in
-   * `vacated`, which the user asked to move or delete.
+   * `vacated`, which the user asked to move or delete. The directory `keep` stays, and so do those that other
+   * torrents need.
    */
-  async removeEmptyDirectories(vacated: readonly Location[]): Promise<void> {
+  async removeEmptyDirectories(vacated: readonly Location[], keep?: string): Promise<void> {
     const directories = new Set(this.ledger.directories)
     for (const { root, path } of vacated)
       for (const parent of parentsOf(path)) directories.add(join(root, parent))
     for (const directory of [...directories].sort((a, b) => b.length - a.length)) {
       const root = this.roots.values().find((root) => directory.startsWith(root + sep)) ?? this.ledger.root
-      if (await this.isAllowed(dirname(directory), root)) await rmdir(directory).catch(() => {})
+      const mayRemove = directory !== keep && (await this.isAllowed(dirname(directory), root))
+      if (mayRemove && !this.registry.othersNeedDirectory(this.ledger, directory))
+        await rmdir(directory).catch(() => {})
       if (!(await lstat(directory).catch(() => null))?.isDirectory())
         this.ledger.directories.delete(directory)
     }

@@ -109,6 +109,16 @@ export class Registry {
     return [...this.moveTargets].flatMap(([other, targets]) => (other === ledger ? [] : [targets]))
   }
 
+  /**
+   * True if `directory` is the root of a torrent other than `ledger`, or such a torrent is moving into it.
+   */
+  othersNeedDirectory(ledger: Ledger, directory: string): boolean {
+    return (
+      this.ledgers.values().some((other) => other !== ledger && other.root === directory) ||
+      this.moveTargetsOfOthers(ledger).some((targets) => targets.has(directory))
+    )
+  }
+
   /** Runs `work` after all earlier work under the same `key` has ended. */
   async exclusive<T>(key: string, work: () => Promise<T>): Promise<T> {
     const done = (this.locks.get(key) ?? Promise.resolve()).then(work, work)

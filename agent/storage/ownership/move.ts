@@ -362,7 +362,7 @@ class Mover {
   /** Makes the new names durable and removes the directories that the move has emptied. */
   async finish(): Promise<void> {
     for (const directory of this.newParents) await syncFolder(directory)
-    await this.paths.removeEmptyDirectories(this.vacated)
+    await this.paths.removeEmptyDirectories(this.vacated, this.data.ledger.root)
   }
 
   private async transfer({ file, target, action, users, reason }: Step, state: FileState): Promise<boolean> {

@@ -48,6 +48,8 @@ export async function placeFiles(
   options: PlaceOptions,
 ): Promise<Inspection> {
   const { ledger } = data
+  // From here on, other torrents do not remove the directory although it is empty.
+  if (!ledger.placed) ledger.setRoot(root)
   if (!options.published && (!ledger.placed || options.recheck))
     await data.disk.registry.boundary.createRoot(root)
   const rootId = await directoryId(root)
