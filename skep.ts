@@ -104,19 +104,18 @@ async function completions(args: string[]): Promise<number> {
   )
   return await completionCommand(args, {
     commands: COMMANDS.map(([name, note]) => [name, note]),
-    ...{ commandsWithOptions: ['start', 'tracker'], table: TABLE, extraFlags: { start: startFlags() } },
+    commandsWithOptions: ['start', 'tracker'],
+    table: TABLE,
+    extraFlags: { start: startFlags() },
     subcommands: {
-      ...{
-        ctl: CTL_COMPLETIONS,
-        bench: ['udp', 'bridge'],
-        publish: PUBLISH_COMPLETIONS,
-        swarms: SWARMS_COMPLETIONS,
-      },
-      ...{
-        agent: [...AGENT_WORDS, ...AGENT_FLAGS],
-        multicast: MULTICAST_COMPLETIONS,
-        discover: DISCOVER_COMPLETIONS,
-      },
+      ctl: CTL_COMPLETIONS,
+      bench: ['udp', 'bridge'],
+      publish: PUBLISH_COMPLETIONS,
+      swarms: SWARMS_COMPLETIONS,
+
+      agent: [...AGENT_WORDS, ...AGENT_FLAGS],
+      multicast: MULTICAST_COMPLETIONS,
+      discover: DISCOVER_COMPLETIONS,
     },
   })
 }

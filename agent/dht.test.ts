@@ -16,7 +16,13 @@ const HOST = '127.0.0.1'
 
 test('downloads a trackerless magnet link, also after a restart with an unreachable bootstrap node', async (t) => {
   const bootstrapNode = await openDht({
-    ...{ host: HOST, port: 0, bootstrap: [], mode: 'on', saved: null, readOnly: false, warn: () => {} },
+    host: HOST,
+    port: 0,
+    bootstrap: [],
+    mode: 'on',
+    saved: null,
+    readOnly: false,
+    warn: () => {},
   })
   t.after(() => bootstrapNode.close())
   const [dirA, dirB] = [await folder(t), await folder(t)]

@@ -33,8 +33,15 @@ export async function agent(baseDir: string, more: Partial<AgentConfig> = {}) {
   const downloadDir = join(baseDir, 'files')
   const opened = await openAgent({
     config: {
-      ...{ ...DEFAULTS, dataDir, downloadDir, listenHost: '127.0.0.1', listenPort: 0, controlPort: 0 },
-      ...{ dht: 'off', lsd: false, ...more },
+      ...DEFAULTS,
+      dataDir,
+      downloadDir,
+      listenHost: '127.0.0.1',
+      listenPort: 0,
+      controlPort: 0,
+      dht: 'off',
+      lsd: false,
+      ...more,
     },
     isDefault: () => false,
     version: '1',

@@ -11,24 +11,31 @@ import { NotificationDetector } from './push/events.ts'
 import { agent, folder, seeding, until } from './running-agent.case.ts'
 
 const ROW: TorrentRow = {
-  ...{ infoHash: 'a'.repeat(40), name: 'film', state: 'seeding', problem: null, progress: 1 },
-  ...{
-    sizeBytes: 1000,
-    downBytesPerSecond: 0,
-    upBytesPerSecond: 0,
-    downloadedBytes: 1000,
-    uploadedBytes: 2000,
-  },
-  ...{ peers: 0, seeders: 3, leechers: 1, secondsLeft: null, addedAt: 0, completedAt: 1 },
-  ...{
-    private: false,
-    sequential: false,
-    downLimit: null,
-    upLimit: null,
-    slowed: false,
-    labels: [],
-    folder: '/d',
-  },
+  infoHash: 'a'.repeat(40),
+  name: 'film',
+  state: 'seeding',
+  problem: null,
+  progress: 1,
+
+  sizeBytes: 1000,
+  downBytesPerSecond: 0,
+  upBytesPerSecond: 0,
+  downloadedBytes: 1000,
+  uploadedBytes: 2000,
+  peers: 0,
+  seeders: 3,
+  leechers: 1,
+  secondsLeft: null,
+  addedAt: 0,
+  completedAt: 1,
+
+  private: false,
+  sequential: false,
+  downLimit: null,
+  upLimit: null,
+  slowed: false,
+  labels: [],
+  folder: '/d',
 }
 
 test('keeps labels across a restart, and slows and marks a torrent that has reached the ratio', async (t) => {

@@ -22,7 +22,9 @@ async function service(t: TestContext, status: number, responseBody = '') {
 }
 
 const allowed = (): PushOptions => ({
-  ...{ keys: newPushKeys(), contact: 'mailto:admin@skep.example', checkAddress: () => null },
+  keys: newPushKeys(),
+  contact: 'mailto:admin@skep.example',
+  checkAddress: () => null,
 })
 
 test('sends a message that the browser can decrypt, with a valid VAPID signature', async (t) => {

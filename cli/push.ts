@@ -62,7 +62,9 @@ export async function push(
   if (rejection !== null) return failed(`${host} ${rejection}`)
   try {
     const { headers, body } = generateRequestDetails(subscription, text, {
-      ...{ TTL: TTL_SECONDS, urgency: 'normal', topic },
+      TTL: TTL_SECONDS,
+      urgency: 'normal',
+      topic,
       vapidDetails: { subject: contact, ...keys },
     })
     const checkedLookup: LookupFunction = (name, options, done) =>

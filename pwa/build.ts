@@ -63,7 +63,9 @@ const config = (outDir: string): InlineConfig => ({
         manifestTransforms: [
           (entries) => ({
             manifest: entries.map(({ url, size }) => ({
-              ...{ url, size, revision: url.startsWith('assets/') ? null : 'assets/' },
+              url,
+              size,
+              revision: url.startsWith('assets/') ? null : 'assets/',
             })),
           }),
         ],

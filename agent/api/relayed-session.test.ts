@@ -26,7 +26,10 @@ class Fixture {
   readonly handlers: (string | null)[] = []
   readonly devices = new Devices({ stored: [], save: async () => {}, onChange: () => {} })
   private readonly options: RelaySessionOptions = {
-    ...{ secret: SECRET, name: 'home', devices: this.devices, now: () => this.nowMs },
+    secret: SECRET,
+    name: 'home',
+    devices: this.devices,
+    now: () => this.nowMs,
     attach: ({ device }, socket) => {
       this.handlers.push(device)
       socket.send('welcome')

@@ -17,16 +17,18 @@ import { type ControlOptions, ControlServer } from './server.ts'
 const TOKEN = 'a-token-of-more-than-32-characters-0'
 const HASH = 'a'.repeat(40)
 const AGENT = {
-  ...{
-    name: 'a',
-    version: '1',
-    listenPort: 1,
-    freeBytes: null,
-    dhtNodes: null,
-    cluster: false,
-    trackers: [],
-  },
-  ...{ downBytesPerSecond: 0, upBytesPerSecond: 0, downLimit: null, upLimit: null, alternative: false },
+  name: 'a',
+  version: '1',
+  listenPort: 1,
+  freeBytes: null,
+  dhtNodes: null,
+  cluster: false,
+  trackers: [],
+  downBytesPerSecond: 0,
+  upBytesPerSecond: 0,
+  downLimit: null,
+  upLimit: null,
+  alternative: false,
 }
 const FILES: Readonly<Record<number, string>> = { 0: 'film.mp4', 1: 'page.html', 2: 'draw.svg' }
 
@@ -77,7 +79,10 @@ async function open(t: TestContext, enableTls: ControlOptions['enableTls'] = nul
       unsubscribe: async () => {},
       test: async () => {},
     },
-    ...{ agent, access: new Access(TOKEN, [], devices), now: () => clock.now, enableTls },
+    agent,
+    access: new Access(TOKEN, [], devices),
+    now: () => clock.now,
+    enableTls,
     handleGet: async (path) => (path === '/livez' ? { code: 200, text: 'ok\n' } : null),
     onInternalError: (_error, command) => bugs.push(command),
   })
@@ -150,11 +155,14 @@ test('replies by command id for success, failure, a malformed command and an int
     return (await next()) as Reply
   }
   assert.deepEqual(await send({ id: 7, command: 'pause', torrents: [HASH] }), {
-    ...{ kind: 'reply', id: 7, result: null },
+    kind: 'reply',
+    id: 7,
+    result: null,
   })
   const refused = await send({ id: 8, command: 'verify', torrents: [HASH] })
   assert.deepEqual('error' in refused && refused.error, {
-    ...{ code: 'unknown', message: 'there is no such torrent' },
+    code: 'unknown',
+    message: 'there is no such torrent',
   })
   const malformed = await send({ id: 9, command: 'pause', torrents: [] })
   assert.equal('error' in malformed && malformed.error.code, 'malformed')
@@ -335,7 +343,8 @@ test('rejects cross-origin pairing requests without consuming the code', async (
   const { port } = await open(t)
   const code = await offered(port)
   const fileResponse = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, {
-    ...{ method: 'POST', headers: { origin: 'http://evil.example' } },
+    method: 'POST',
+    headers: { origin: 'http://evil.example' },
     body: JSON.stringify({ code, name: '' }),
   })
   assert.equal(fileResponse.status, 403)

@@ -83,7 +83,10 @@ export class ControlServer {
   })
   /** Accepts a WebSocket only to close it with a rejection code. */
   private readonly rejectingServer = new WebSocketServer({
-    ...{ noServer: true, clientTracking: false, maxPayload: 1024, handleProtocols: () => PROTOCOL },
+    noServer: true,
+    clientTracking: false,
+    maxPayload: 1024,
+    handleProtocols: () => PROTOCOL,
   })
   private readonly connections = new Map<WebSocket, { gotPong: boolean }>()
   private readonly feed: Feed
@@ -298,8 +301,17 @@ export class ControlServer {
     }
     const { feed, dataSaverFeed, resultCache } = this
     const webUi = new ControlConnection({
-      ...{ socket, agent, feed, resultCache, media, devices: deviceApi, now, onInternalError },
-      ...{ push, dataSaverFeed, device: principal.device },
+      socket,
+      agent,
+      feed,
+      resultCache,
+      media,
+      devices: deviceApi,
+      now,
+      onInternalError,
+      push,
+      dataSaverFeed,
+      device: principal.device,
       read: (wanted, signal) => this.media.read(wanted, signal),
     })
     const revoked = (): void => socket.close(CLOSE.unauthorized, 'this device was revoked')

@@ -9,15 +9,37 @@ import { scheduleOf } from './limit.ts'
 import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
 
 const torrent = (infoHash: string, name: string, more: Partial<TorrentRow> = {}): TorrentRow => ({
-  ...{ infoHash: infoHash.padEnd(40, '0'), name, state: 'downloading', problem: null, progress: 0.5 },
-  ...{ sizeBytes: 1024, downBytesPerSecond: 0, upBytesPerSecond: 0, downloadedBytes: 0, uploadedBytes: 0 },
-  ...{ peers: 0, seeders: null, leechers: null, secondsLeft: null, addedAt: 0, completedAt: null },
-  ...{ private: false, sequential: false, downLimit: null, upLimit: null, folder: '/d' },
-  ...{ slowed: false, labels: [] },
+  infoHash: infoHash.padEnd(40, '0'),
+  name,
+  state: 'downloading',
+  problem: null,
+  progress: 0.5,
+  sizeBytes: 1024,
+  downBytesPerSecond: 0,
+  upBytesPerSecond: 0,
+  downloadedBytes: 0,
+  uploadedBytes: 0,
+  peers: 0,
+  seeders: null,
+  leechers: null,
+  secondsLeft: null,
+  addedAt: 0,
+  completedAt: null,
+  private: false,
+  sequential: false,
+  downLimit: null,
+  upLimit: null,
+  folder: '/d',
+  slowed: false,
+  labels: [],
   ...more,
 })
 const file = (number: number, path: string): FileRow => ({
-  ...{ file: number, path, sizeBytes: 1, progress: 0, priority: 'normal' },
+  file: number,
+  path,
+  sizeBytes: 1,
+  progress: 0,
+  priority: 'normal',
 })
 
 test('resolves a torrent by info-hash prefix, magnet link or name, and rejects ambiguous input', () => {
@@ -58,7 +80,9 @@ test('resolves files by index, path or directory, and prefers a path to an index
 
 test('parses schedules with and without days, including ranges that span midnight or the end of the week', () => {
   assert.deepEqual(scheduleOf('22:00-06:30/fri-mon'), {
-    ...{ fromMinute: 1320, toMinute: 390, days: [5, 6, 0, 1] },
+    fromMinute: 1320,
+    toMinute: 390,
+    days: [5, 6, 0, 1],
   })
   assert.equal(scheduleOf('8:00-18:00')?.days.length, 7)
   assert.equal(scheduleOf('off'), null)
@@ -87,8 +111,10 @@ test('merges patches and reports a gap in their sequence', () => {
   assert.ok(watched.apply({ kind: 'state', number: 7, agent, torrents: [first, torrent('cd', 'two')] }))
   assert.ok(
     watched.apply({
-      ...{ kind: 'patch', number: 8, removed: [torrent('cd', '').infoHash] },
-      ...{ torrents: [{ infoHash: first.infoHash, progress: 1 }] },
+      kind: 'patch',
+      number: 8,
+      removed: [torrent('cd', '').infoHash],
+      torrents: [{ infoHash: first.infoHash, progress: 1 }],
     }),
   )
   assert.deepEqual(watched.current?.torrents, [{ ...first, progress: 1 }])

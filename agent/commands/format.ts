@@ -40,7 +40,9 @@ const columnsOf = (digits: number): readonly Column[] => [
   { title: 'state', width: 12, text: ({ state }) => state },
   { title: 'done', width: 8, text: ({ progress }) => percent(progress) },
   {
-    ...{ title: 'size', width: 11, optional: true },
+    title: 'size',
+    width: 11,
+    optional: true,
     text: ({ sizeBytes }) => (sizeBytes === 0 ? '-' : size(sizeBytes)),
   },
   { title: 'down', width: 13, text: ({ downBytesPerSecond }) => rate(downBytesPerSecond) },
@@ -48,7 +50,9 @@ const columnsOf = (digits: number): readonly Column[] => [
   { title: 'left', width: 8, text: ({ secondsLeft }) => (secondsLeft === null ? '-' : time(secondsLeft)) },
   { title: 'peers', width: 6, text: ({ peers }) => peers.toLocaleString('en') },
   {
-    ...{ title: 'info-hash', width: Math.max(digits, 9) + 2, optional: true },
+    title: 'info-hash',
+    width: Math.max(digits, 9) + 2,
+    optional: true,
     text: ({ infoHash }) => infoHash.slice(0, digits),
   },
 ]

@@ -74,8 +74,13 @@ test('stores the name, trackers and web seeds, and maps a renamed torrent to its
     names,
     folder: from,
   } = await create({
-    ...{ path: join(folder, 'made/b'), name: 'Other', version: 'hybrid', private: true, tiers },
-    ...{ webSeeds: ['http://w.example/'], progress: (share) => shares.push(share) },
+    path: join(folder, 'made/b'),
+    name: 'Other',
+    version: 'hybrid',
+    private: true,
+    tiers,
+    webSeeds: ['http://w.example/'],
+    progress: (share) => shares.push(share),
   })
   assert.deepEqual([metainfo.name, metainfo.private, metainfo.tiers], ['Other', true, tiers])
   assert.deepEqual(metainfo.webSeeds, ['http://w.example/'])

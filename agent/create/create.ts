@@ -96,13 +96,13 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
   const hashes = await hashAll(options, layout, sourcePaths)
   for (const file of sources.files) if (hasChanged(path, file)) throw changed(join(path, ...file.path))
   const fields: TorrentFields = {
-    ...{
-      name,
-      private: options.private ?? false,
-      tiers: options.tiers ?? [],
-      webSeeds: options.webSeeds ?? [],
-    },
-    ...{ comment: options.comment, createdBy: options.createdBy, createdAt: options.createdAt },
+    name,
+    private: options.private ?? false,
+    tiers: options.tiers ?? [],
+    webSeeds: options.webSeeds ?? [],
+    comment: options.comment,
+    createdBy: options.createdBy,
+    createdAt: options.createdAt,
   }
   const bytes = torrentOf(layout.contents, hashes, fields, hash)
   const read = readMetainfo(bytes, hash)
@@ -165,7 +165,9 @@ async function hashAll(
   let [done, reported] = [0, 0]
   let unread = -1
   await hashPieces({
-    ...{ files: folder, pool: hashPool, signal },
+    files: folder,
+    pool: hashPool,
+    signal,
     pieces: Uint32Array.from({ length: piecesCount }, (_, piece) => piece),
     hashKind: version === 'v1' ? 'sha1' : version === 'v2' ? 'merkle' : 'both',
     onHashed(piece, sum) {

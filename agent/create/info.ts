@@ -82,15 +82,19 @@ export function layOut(
     if (version !== 'v1' && folder && gap > 0) add(['.pad', String(gap)], gap, false, true)
   }
   return {
-    ...{ name, folder, files: laidOut, lengthBytes, pieceLengthBytes, private: false },
+    name,
+    folder,
+    files: laidOut,
+    lengthBytes,
+    pieceLengthBytes,
+    private: false,
     piecesCount: Math.ceil(lengthBytes / pieceLengthBytes),
     // Placeholders. These values are not known yet, and hashing does not use them.
-    ...{
-      infoHashV1: new Uint8Array(SHA1_BYTES),
-      infoHashV2: null,
-      pieceHashes: null,
-      infoBytes: new Uint8Array(),
-    },
+
+    infoHashV1: new Uint8Array(SHA1_BYTES),
+    infoHashV2: null,
+    pieceHashes: null,
+    infoBytes: new Uint8Array(),
   }
 }
 

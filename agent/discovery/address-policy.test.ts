@@ -46,7 +46,8 @@ test('allows a host and port that the user configured, but no other port or name
   addressPolicy.allow(['udp://127.0.0.1:5550/'])
   assert.equal(await ok('udp://127.0.0.1:5550'), true)
   assert.deepEqual(await addressPolicy.resolve(hostPortOf('udp://10.0.0.1:1')!), {
-    ...{ ok: false, reason: '10.0.0.1 is a private address; allow it with --tracker' },
+    ok: false,
+    reason: '10.0.0.1 is a private address; allow it with --tracker',
   })
   assert.deepEqual(await addressPolicy.resolve(hostPortOf('http://rebound.example/')!), {
     ok: false,

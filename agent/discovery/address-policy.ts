@@ -13,7 +13,12 @@ import { createDnsCache, type Lookup } from './resolver.ts'
 const bytesOf = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
 
 const LOCALITY: Readonly<Record<Scope, number>> = {
-  ...{ global: 0, private: 1, 'link-local': 2, loopback: 3, multicast: 4, never: 4 },
+  global: 0,
+  private: 1,
+  'link-local': 2,
+  loopback: 3,
+  multicast: 4,
+  never: 4,
 }
 
 /**

@@ -67,7 +67,10 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
     const { response, address } = await open(url, { ...limits, signal })
     const { statusCode = 0, headers } = response
     return {
-      ...{ ok: true, status: statusCode, address, bytes: await readBody(response, limits.maxBytes) },
+      ok: true,
+      status: statusCode,
+      address,
+      bytes: await readBody(response, limits.maxBytes),
       type: (headers['content-type'] ?? '').split(';')[0]!.trim().toLowerCase(),
       retryAfterSeconds: retryAfter(response),
     }
@@ -177,7 +180,10 @@ async function sendRequest(
   const isHostName = hostPort.host !== address
   const send = (): ClientRequest =>
     (secure ? requestHttps : requestHttp)({
-      ...{ host: address, port: hostPort.port, path: url.pathname + url.search, signal: limits.signal },
+      host: address,
+      port: hostPort.port,
+      path: url.pathname + url.search,
+      signal: limits.signal,
       ...(url.username === '' ? {} : { auth: decodeURIComponent(`${url.username}:${url.password}`) }),
       ...(secure && isHostName ? { servername: hostPort.host } : {}),
       ...(limits.agents === undefined ? {} : { agent: limits.agents[url.protocol] }),

@@ -65,7 +65,9 @@ export class PeerManager {
       up: new Bucket(),
       self: {
         peerId: Buffer.concat([Buffer.from(peerIdPrefix(version), 'latin1'), randomBytes(12)]),
-        ...{ client: `Skep ${version}`.trim(), name, port: 0 },
+        client: `Skep ${version}`.trim(),
+        name,
+        port: 0,
       },
       limits: options.torrentLimits ?? {},
       dht: null,

@@ -51,7 +51,10 @@ export async function runAgent(args: string[]): Promise<number> {
   const isDefault = (key: keyof typeof config): boolean => sources.get(key) === 'default'
   try {
     const { stop, offer, ...endpoints } = await openAgent({
-      ...{ config, isDefault, version: version(), log },
+      config,
+      isDefault,
+      version: version(),
+      log,
       services: colocatedServices(process.env),
       cluster: colocatedCluster(process.env),
     })

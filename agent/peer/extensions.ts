@@ -38,7 +38,10 @@ export function sendExtendedHandshake(
 ): void {
   if (!to.handshake.extended) return
   const body = encodeExtendedHandshake({
-    ...{ client, name, port, uploadOnly },
+    client,
+    name,
+    port,
+    uploadOnly,
     metadata: EXTENDED.metadata,
     // PEX is disabled for private torrents (BEP 27).
     pex: mayUse('pex', contents?.private ?? false) ? EXTENDED.pex : 0,

@@ -38,7 +38,8 @@ export async function openPushes(options: OpenPushOptions): Promise<PushNotifier
       writeFileAtomic(path, `${JSON.stringify(state, null, 1)}\n`).catch(({ message }: Error) => {
         throw new CommandError('impossible', `cannot save the push subscriptions: ${message}`)
       }),
-    ...{ contact, from: name },
+    contact,
+    from: name,
     checkAddress: pushAddressPolicy(services),
     onError: (reason) => log.warn({ reason }, 'cannot send a notification'),
   })

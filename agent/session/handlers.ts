@@ -67,7 +67,11 @@ export class CommandHandler implements ControlledAgent {
     const { peers, dht } = context
     const nodes = dht?.view()
     return {
-      ...{ name, version, listenPort: peers.port, freeBytes: freeSpace.freeBytes(), cluster: hasCluster },
+      name,
+      version,
+      listenPort: peers.port,
+      freeBytes: freeSpace.freeBytes(),
+      cluster: hasCluster,
       trackers: this.trackers,
       dhtNodes: nodes === undefined ? null : (nodes[4]?.nodes.good ?? 0) + (nodes[6]?.nodes.good ?? 0),
       ...session.transferSummary(),
@@ -164,8 +168,14 @@ export class CommandHandler implements ControlledAgent {
     const outputPath = await allowedPaths.resolveAllowed(folder ?? downloadDir)
     const found = await findSource(source, addressPolicy, this.options.context.userAgent)
     const added = await session.add(found, {
-      ...{ folder: outputPath, sequential, trackers, labels, overwrite, whole: false },
-      ...{ paused: start === 'paused', untilMetadata: start === 'metadata' },
+      folder: outputPath,
+      sequential,
+      trackers,
+      labels,
+      overwrite,
+      whole: false,
+      paused: start === 'paused',
+      untilMetadata: start === 'metadata',
     })
     const actual = session.entries.get(added.infoHash)?.record.folder ?? outputPath
     return folder === undefined || actual === outputPath ? added : { ...added, staysIn: actual }
@@ -213,8 +223,15 @@ export class CommandHandler implements ControlledAgent {
       )
     const hashedSinceMs = Date.now()
     const created = await createTorrent({
-      ...{ path, version: command.version, private: command.private },
-      ...{ name, comment, pieceLengthBytes, progress, signal, hashPool: context.peers.disk.hashPool },
+      path,
+      version: command.version,
+      private: command.private,
+      name,
+      comment,
+      pieceLengthBytes,
+      progress,
+      signal,
+      hashPool: context.peers.disk.hashPool,
       createdBy: `Skep ${version}`,
       createdAt: Math.floor(context.now() / 1000),
     })

@@ -142,7 +142,10 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
     return { tiers, extraTiers: record.tiers.length === 0 ? [...extraTiers, ...localTiers] : extraTiers }
   }
   const announced = trackers.add({
-    ...{ peerId: peers.peerId, infoHashes, ...lists(), private: isPrivate },
+    peerId: peers.peerId,
+    infoHashes,
+    ...lists(),
+    private: isPrivate,
     completed,
     onCompletedAcknowledged,
     stats,
@@ -155,7 +158,9 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
   if (dht !== null && mayUse('dht', isPrivate))
     dhtSubscriptions = infoHashes.map((infoHash) =>
       dht.subscribe({
-        ...{ infoHash, port: peers.port, trackersFail: announced.isFailing() },
+        infoHash,
+        port: peers.port,
+        trackersFail: announced.isFailing(),
         onPeers: (peers) => onPeers('dht', peers),
       }),
     )
@@ -174,7 +179,8 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
     ? localDiscovery?.subscribe(infoHashes, (peers) => onPeers('lsd', peers))
     : undefined
   return {
-    ...{ infoHashes, isPrivate },
+    infoHashes,
+    isPrivate,
     trackers: () => announced.view(),
     completed: () => announced.completed(),
     updateTrackers(now) {

@@ -31,7 +31,8 @@ const MAX_TORRENTS = 100_000
 const MAX_LABELS = 20
 
 const NO_LIMITS: Settings = {
-  ...{ down: null, up: null },
+  down: null,
+  up: null,
   alternative: { down: null, up: null, on: false, schedule: null },
   slowSeeding: null,
 }
@@ -61,7 +62,12 @@ export type AddOptions = {
 
 /** Default options: start immediately, with no overrides. */
 export const DEFAULT_ADD_OPTIONS: Omit<AddOptions, 'folder'> = {
-  ...{ paused: false, untilMetadata: false, sequential: false, trackers: [], labels: [], whole: false },
+  paused: false,
+  untilMetadata: false,
+  sequential: false,
+  trackers: [],
+  labels: [],
+  whole: false,
 }
 
 export type SessionOptions = {
@@ -157,9 +163,22 @@ export class Session {
     const paused = options.paused || (untilMetadata && file !== null)
     const record: TorrentRecord = {
       ...RECORD_DEFAULTS,
-      ...{ infoHash, infoHashV2: infoHashV2?.toHex() ?? null, name: name || infoHash, link },
-      ...{ tiers, webSeeds, trackers: options.trackers, addedAt: this.context.now() },
-      ...{ folder, paused, untilMetadata, sequential, whole, origin, names, labels: options.labels },
+      infoHash,
+      infoHashV2: infoHashV2?.toHex() ?? null,
+      name: name || infoHash,
+      link,
+      tiers,
+      webSeeds,
+      trackers: options.trackers,
+      addedAt: this.context.now(),
+      folder,
+      paused,
+      untilMetadata,
+      sequential,
+      whole,
+      origin,
+      names,
+      labels: options.labels,
       overwrite: options.overwrite ?? false,
       hasLedger: true,
     }
@@ -313,8 +332,11 @@ export class Session {
     }
     const { activeLimits: limits } = this
     return {
-      ...{ downBytesPerSecond: down, upBytesPerSecond: up },
-      ...{ downLimit: limits.down, upLimit: limits.up, alternative: limits.alternative },
+      downBytesPerSecond: down,
+      upBytesPerSecond: up,
+      downLimit: limits.down,
+      upLimit: limits.up,
+      alternative: limits.alternative,
     }
   }
 

@@ -100,7 +100,11 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
   const working = swarm.filter((tracker) => tracker.state === 'working')
   return {
     name: displayName(record.name),
-    ...{ infoHash: record.infoHash, state, sizeBytes, downloadedBytes, uploadedBytes },
+    infoHash: record.infoHash,
+    state,
+    sizeBytes,
+    downloadedBytes,
+    uploadedBytes,
     problem: failure ?? run?.torrent.diskError ?? null,
     progress: state === 'checking' ? checkProgress : progress,
     downBytesPerSecond: Math.round(down),
@@ -109,10 +113,15 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     seeders: working.length === 0 ? null : Math.max(...working.map(({ seeders }) => seeders)),
     leechers: working.length === 0 ? null : Math.max(...working.map(({ leechers }) => leechers)),
     secondsLeft: state === 'downloading' && down > 0 ? Math.ceil(bytesLeft / down) : null,
-    ...{ addedAt: record.addedAt, completedAt: record.completedAt },
-    ...{ private: contents?.private ?? false, sequential: record.sequential },
-    ...{ slowed: input.slowed, labels: record.labels },
-    ...{ downLimit: record.downLimit, upLimit: record.upLimit, folder: record.folder },
+    addedAt: record.addedAt,
+    completedAt: record.completedAt,
+    private: contents?.private ?? false,
+    sequential: record.sequential,
+    slowed: input.slowed,
+    labels: record.labels,
+    downLimit: record.downLimit,
+    upLimit: record.upLimit,
+    folder: record.folder,
   }
 }
 
@@ -144,7 +153,9 @@ export const fileRows = (
     const savedAs = savedPath(at)
     const originalPath = (contents.folder ? `${contents.name}/` : '') + path.join('/')
     return {
-      ...{ file, path: path.join('/'), sizeBytes: lengthBytes },
+      file,
+      path: path.join('/'),
+      sizeBytes: lengthBytes,
       progress: lengthBytes === 0 ? 1 : progress / lengthBytes,
       priority: record.files[at] ?? 'normal',
       ...(savedAs !== undefined && savedAs !== originalPath && { savedAs }),
@@ -262,7 +273,11 @@ const STATES = {
 /** `nowMs` is Unix time in milliseconds. */
 export const trackerRows = (views: readonly TrackerView[], nowMs: number): TrackerRow[] =>
   views.map(({ tracker, tier, state, message, lastEndpoint, seeders, leechers, nextMs }) => ({
-    ...{ url: tracker, tier, state: STATES[state], seeders, leechers },
+    url: tracker,
+    tier,
+    state: STATES[state],
+    seeders,
+    leechers,
     problem: message === '' ? null : message,
     lastEndpoint: lastEndpoint === '' ? null : lastEndpoint,
     // Round to seconds, so that clock jitter does not cause state updates.

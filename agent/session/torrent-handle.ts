@@ -423,7 +423,9 @@ export class TorrentHandle {
     this.eventLog.add('paused')
     this.stoppedHave ??= (await this.files?.savedPieces()) ?? null
     this.discovery = watchSwarm(this.context, {
-      ...{ infoHashes: this.infoHashes, isPrivate: this.contents?.private ?? false, record: this.record },
+      infoHashes: this.infoHashes,
+      isPrivate: this.contents?.private ?? false,
+      record: this.record,
       onTrackerChange: () => {
         this.row = null
       },
@@ -662,7 +664,9 @@ export class TorrentHandle {
     if (seeking?.isPrivate === isPrivate && seeking.infoHashes.length === infoHashes.length) return
     seeking?.stop()
     this.discovery = startPeerDiscovery(this.context, {
-      ...{ infoHashes, isPrivate, record: this.record },
+      infoHashes,
+      isPrivate,
+      record: this.record,
       completed: this.needsCompletedAnnounce,
       onCompletedAcknowledged: () => this.saveInBackground({ completedEvent: 'done' }),
       stats: () => announceStatsOf(this.run, this.magnet?.connections.size ?? 0),
@@ -724,18 +728,16 @@ export class TorrentHandle {
     const swarm = this.discovery?.trackers() ?? []
     const peers = run?.torrent.peers.size ?? this.magnet?.connections.size ?? 0
     const next = torrentRow({
-      ...{
-        record,
-        contents,
-        run,
-        stoppedHave,
-        state,
-        checkProgress,
-        failure,
-        swarm,
-        peers,
-        ...countsOf(record, run),
-      },
+      record,
+      contents,
+      run,
+      stoppedHave,
+      state,
+      checkProgress,
+      failure,
+      swarm,
+      peers,
+      ...countsOf(record, run),
       slowed: this.slowSeedingLimit !== null,
     })
     if (row === null || Object.entries(next).some(([key, value]) => row[key as keyof TorrentRow] !== value))

@@ -37,8 +37,12 @@ export function servicesOf(origins: readonly string[], urls: readonly string[]):
 export function reportPublication(caller: Caller, services: readonly Service[], metainfo: Metainfo): void {
   const { sizeBytes, pieceLengthBytes, filesCount } = metainfo
   const request = {
-    ...{ name: publishedName(metainfo.name), sizeBytes: String(sizeBytes), pieceLengthBytes, filesCount },
-    ...{ private: metainfo.private, port: caller.peers.port },
+    name: publishedName(metainfo.name),
+    sizeBytes: String(sizeBytes),
+    pieceLengthBytes,
+    filesCount,
+    private: metainfo.private,
+    port: caller.peers.port,
   }
   for (const service of services)
     for (const infoHash of swarmHashes(metainfo))

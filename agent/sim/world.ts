@@ -103,8 +103,13 @@ export class World {
       const [maxRequests, metadataBytes] = [1000, 0]
       this.clock.after(end.options.latencyMs, () =>
         end.handleEvent({
-          ...{ kind: 'extended-handshake', peer, maxRequests, metadataBytes },
-          ...{ listenPort: 6881, uploadOnly: false, pex: true },
+          kind: 'extended-handshake',
+          peer,
+          maxRequests,
+          metadataBytes,
+          listenPort: 6881,
+          uploadOnly: false,
+          pex: true,
         }),
       )
     }

@@ -120,7 +120,9 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
     })
     if (folder !== null)
       publishing = publishFolder({
-        ...{ folder, log: options.log, signal: stopping.signal },
+        folder,
+        log: options.log,
+        signal: stopping.signal,
         torrents: () =>
           Array.from(session.entries.values(), ({ record, files }) => ({
             ...record,

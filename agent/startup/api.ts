@@ -47,22 +47,35 @@ export async function openControl(
   cleanups.push(() => certificate?.stop())
   const metrics = agentMetrics(sources)
   const handlers: ProbeHandlers = {
-    ...{ live: () => '', ready: () => '', metricsType: metrics.contentType },
+    live: () => '',
+    ready: () => '',
+    metricsType: metrics.contentType,
     metrics: () => metrics.metrics(),
   }
   const push = await openPushes({
-    ...{ dataDir, name: config.name, log, cleanups, torrents: () => agent.torrentRows() },
-    ...{ contact: config.pushContact, services: config.pushServices },
+    dataDir,
+    name: config.name,
+    log,
+    cleanups,
+    torrents: () => agent.torrentRows(),
+    contact: config.pushContact,
+    services: config.pushServices,
   })
   const devices = await openDevices(dataDir, log, (device) => push.onDeviceRevoked(device))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
   const control = new ControlServer({
-    ...{ agent, devices, push, now: Date.now },
+    agent,
+    devices,
+    push,
+    now: Date.now,
     cluster: cluster === null ? null : new ClusterProxy(cluster.origins, await readToken(cluster.tokenFile)),
     access: new Access(await openToken(dataDir), names, devices),
     webUiAddresses: () => ({
       ...webUiOrigins({
-        ...{ host, port, names: config.controlNames, certificateNames: certificate?.value.names ?? null },
+        host,
+        port,
+        names: config.controlNames,
+        certificateNames: certificate?.value.names ?? null,
       }),
       relay: relay?.pairingInfo ?? null,
     }),
@@ -73,7 +86,9 @@ export async function openControl(
   })
   const sessionOptions: Omit<RelaySessionOptions, 'secret'> = {
     name: config.name ?? hostname(),
-    ...{ devices, now: Date.now, attach: (principal, socket) => control.attach(principal, socket, true) },
+    devices,
+    now: Date.now,
+    attach: (principal, socket) => control.attach(principal, socket, true),
   }
   const relay: OpenRelay | null = await openRelay(config, sessionOptions, log)
   cleanups.push(() => relay?.client.stop())

@@ -73,7 +73,9 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
   registry.registerMetric(dhtRejected(dht))
   for (const [name, help, total] of TOTALS)
     new Counter({
-      ...{ name, help, registers },
+      name,
+      help,
+      registers,
       collect() {
         this.reset()
         this.inc(totals()[total])

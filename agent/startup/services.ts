@@ -49,7 +49,11 @@ export async function openSharedServices(
     (listenPort) =>
       listen(
         {
-          ...{ disk, listenPort, version, name: config.name ?? '', encryption: config.encryption },
+          disk,
+          listenPort,
+          version,
+          name: config.name ?? '',
+          encryption: config.encryption,
           limits: { maxConnections: config.maxConnections },
           torrentLimits: {
             maxConnections: config.maxTorrentConnections,
@@ -76,7 +80,13 @@ export async function openSharedServices(
   const clusters = config.lsd ? openClusters({ saved: found.tiers, onFound: found.onTiers }) : null
   cleanups.push(() => clusters?.stop())
   return {
-    ...{ log, peers, trackers, signer, localDiscovery, clusters, now: Date.now },
+    log,
+    peers,
+    trackers,
+    signer,
+    localDiscovery,
+    clusters,
+    now: Date.now,
     addressPolicy: newAddressPolicy(config.trackers),
     userAgent,
     exactSourceLimit: limitConcurrency(MAX_CONCURRENT_EXACT_SOURCES),
@@ -109,7 +119,11 @@ async function startDht({ config, log, cleanups }: StartupContext, peers: PeerMa
   const saved = await readFileIfExists(path)
   const open = (port: number): Promise<Dht> =>
     openDht({
-      ...{ host, port, mode, saved, readOnly },
+      host,
+      port,
+      mode,
+      saved,
+      readOnly,
       bootstrap: dhtBootstrap.length > 0 ? dhtBootstrap : BOOTSTRAP,
       warn: (line) => log.warn(line),
     })

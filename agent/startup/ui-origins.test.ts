@@ -10,7 +10,8 @@ test('prefers non-loopback addresses and names that the certificate covers', () 
   assert.deepEqual(at('127.0.0.1'), { origins: ['http://127.0.0.1:5550'], local: true })
   assert.deepEqual(at('192.0.2.1'), { origins: ['http://192.0.2.1:5550'], local: false })
   assert.deepEqual(at('192.0.2.1', 'DNS:nas.lan, IP Address:192.0.2.9', ['nas.lan']), {
-    ...{ origins: ['https://nas.lan:5550'], local: false },
+    origins: ['https://nas.lan:5550'],
+    local: false,
   })
   assert.ok(at('0.0.0.0').origins.every((origin) => !origin.includes('127.')) || at('0.0.0.0').local)
 })

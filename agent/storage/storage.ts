@@ -121,7 +121,10 @@ export class Store implements MemoryConsumer {
     this.readCache = new ReadCache(disk.slab, cacheBackend, this.pieceLengthBytes)
     for (const [piece, blocks] of found.partial) this.pieceBuffers.resume(piece, blocks)
     const readBackOptions = {
-      ...{ files, verifier, pool: disk.hashPool, signal: this.closing.signal },
+      files,
+      verifier,
+      pool: disk.hashPool,
+      signal: this.closing.signal,
       has: (piece: number) => this.has(piece),
       wasHashed: (piece: number) => hasBit(this.hashed, piece),
       all: disk.recheckAll,

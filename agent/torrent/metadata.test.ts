@@ -52,8 +52,12 @@ function magnet(scriptedPeers: readonly ScriptedPeer[]) {
     handleEvent({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
     const flags = { uploadOnly: false, pex: true }
     handleEvent({
-      ...{ kind: 'extended-handshake', peer, maxRequests: 0, listenPort: 6881 },
-      ...{ ...flags, metadataBytes: size },
+      kind: 'extended-handshake',
+      peer,
+      maxRequests: 0,
+      listenPort: 6881,
+      ...flags,
+      metadataBytes: size,
     })
   })
   const run = (): void => {
@@ -137,8 +141,14 @@ test('a private torrent drops peers that were found through the DHT', () => {
   handleEvent({ kind: 'found', source: 'dht', peers: [{ address: '10.0.1.1', port: 1 }] })
   const peerId = new Uint8Array(20).fill(9)
   handleEvent({
-    ...{ kind: 'connected', peer: 9, address: '10.0.1.1', port: 1, incoming: false },
-    ...{ peerId, fast: true, extended: true },
+    kind: 'connected',
+    peer: 9,
+    address: '10.0.1.1',
+    port: 1,
+    incoming: false,
+    peerId,
+    fast: true,
+    extended: true,
   })
   assert.equal(state.peers.size, 2)
   const t = newTorrent({ ...contents, private: true }, null, () => 0.5)

@@ -115,8 +115,15 @@ function onConnected(state: Metadata, info: PeerInfo, effects: MetadataEffects):
   if (!incoming) state.candidates.connected(address, port, peer)
   state.peers.set(peer, {
     info: { ...info, peerId: new Uint8Array(info.peerId) },
-    ...{ extendedHandshake: null, bitfield: new Uint8Array(), peerChoking: true, interested: false },
-    ...{ parts: null, receivedCount: 0, next: 0, lastProgressMs: state.nowMs, notBeforeMs: 0 },
+    extendedHandshake: null,
+    bitfield: new Uint8Array(),
+    peerChoking: true,
+    interested: false,
+    parts: null,
+    receivedCount: 0,
+    next: 0,
+    lastProgressMs: state.nowMs,
+    notBeforeMs: 0,
     partMs: 0,
   })
   effects.sendBitfield(peer)

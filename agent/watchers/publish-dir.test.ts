@@ -17,11 +17,9 @@ async function watched(t: TestContext) {
   const [looks, stop, events] = [new EventEmitter(), new AbortController(), [] as string[]]
   const torrents = new Map<string, ReturnType<PublishOptions['torrents']>[number]>()
   void publishFolder({
-    ...{
-      folder: baseDir,
-      signal: stop.signal,
-      log: openLogger({ level: 'silent', format: 'json', name: '' }),
-    },
+    folder: baseDir,
+    signal: stop.signal,
+    log: openLogger({ level: 'silent', format: 'json', name: '' }),
     torrents: () => [...torrents.values()],
     async publish(origin) {
       const name = basename(origin.path)

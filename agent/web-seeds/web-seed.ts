@@ -23,13 +23,11 @@ import { FileError, Reader, type ReaderOptions, type ServerError } from './reade
 const MAX_QUEUED_REQUESTS = 1000
 const KEEP_ALIVE = Buffer.alloc(4)
 const IGNORED: PeerMessages = {
-  ...{
-    onShortMessage: () => {},
-    onLongMessage: () => {},
-    onBlockStart: () => {},
-    onBlockData: () => true,
-    onBlockEnd: () => {},
-  },
+  onShortMessage: () => {},
+  onLongMessage: () => {},
+  onBlockStart: () => {},
+  onBlockData: () => true,
+  onBlockEnd: () => {},
 }
 
 /** The host of a URL without brackets, as peer addresses are written. */
@@ -81,8 +79,15 @@ export class WebSeed implements PeerTransport {
   sendInitialMessages(): void {
     this.deliverShort(MESSAGE.haveAll)
     const extended = encodeExtendedHandshake({
-      ...{ client: 'web seed', name: '', maxRequests: MAX_QUEUED_REQUESTS, uploadOnly: true },
-      ...{ metadata: 0, pex: 0, port: 0, yourAddress: null, metadataBytes: 0 },
+      client: 'web seed',
+      name: '',
+      maxRequests: MAX_QUEUED_REQUESTS,
+      uploadOnly: true,
+      metadata: 0,
+      pex: 0,
+      port: 0,
+      yourAddress: null,
+      metadataBytes: 0,
     })
     this.deliver(Buffer.from(encodeLong(MESSAGE.extended, extended)))
   }

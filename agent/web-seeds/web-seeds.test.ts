@@ -80,7 +80,10 @@ async function download(
   const torrent = contents()
   const { promise, resolve } = Promise.withResolvers<void>()
   const run = await peers.open({
-    ...{ infoHashes: [torrent.infoHashV1!], contents: torrent, folder, events: { onComplete: resolve } },
+    infoHashes: [torrent.infoHashV1!],
+    contents: torrent,
+    folder,
+    events: { onComplete: resolve },
     filePriorities,
     webSeeds: { urls, addressPolicy: newAddressPolicy(allowedUrls), userAgent: 'Skep/1' },
   })

@@ -112,7 +112,12 @@ export class WatchedCertificate {
     this.value = value
     const parse = (...texts: string[]): Certificate => certificateOf(files, texts)
     this.file = new WatchedFile({
-      ...{ label: 'TLS file', paths: pathsOf(files), maxBytes: MAX_FILE_BYTES, parse, value, stamps },
+      label: 'TLS file',
+      paths: pathsOf(files),
+      maxBytes: MAX_FILE_BYTES,
+      parse,
+      value,
+      stamps,
     })
     this.file.subscribe(() => this.activate())
     let before: readonly string[] = []

@@ -47,18 +47,15 @@ export const liveAccessLists = (clients: ControlClients): AccessLists => {
   const timeoutMs = TIMEOUT_MS
   return {
     async read(at, list) {
-      const { active, revision, infoHashes } = await clients(at).getAccess(
-        { list: LISTS[list] },
-        { timeoutMs },
-      )
-      return { active, revision, hashes: infoHashes.map((h) => Buffer.from(h).toString('hex')).sort() }
+      const { active, revision, entries } = await clients(at).getAccess({ list: LISTS[list] }, { timeoutMs })
+      return { active, revision, hashes: entries.map((h) => Buffer.from(h).toString('hex')).sort() }
     },
     async replace(at, list, hashes, expectedRevision) {
       const done = await clients(at).changeAccess(
         {
           list: LISTS[list],
           operation: AccessOperation.REPLACE,
-          infoHashes: hashes.map((h) => new Uint8Array(Buffer.from(h, 'hex'))),
+          entries: hashes.map((h) => new Uint8Array(Buffer.from(h, 'hex'))),
           expectedRevision,
         },
         { timeoutMs },

@@ -186,9 +186,9 @@ const reportOf = (s: StatusResponse): MemberReport => {
         // A member that is still receiving a snapshot is further behind than its lag shows, and must not be
         // promoted yet.
         lag: m.lag === undefined || receivingSnapshot.has(m.id) ? null : Number(m.lag),
-        lastContactMsAgo: m.self ? 0 : (m.heardMsAgo ?? null),
+        lastContactMsAgo: m.self ? 0 : (m.lastContactMsAgo ?? null),
         replaces: String(m.replaces),
-        diskFailing: m.diskFails,
+        diskFailing: m.diskFailing,
         draining: m.draining,
       }),
     ),

@@ -92,7 +92,9 @@ function optionsOf(at: HTMLElement, lines: readonly string[], marks: () => reado
   const grid = { stroke: () => getComputedStyle(at).borderTopColor, width: 1 }
   const clock = (seconds: number) => new Date(seconds * 1000).toLocaleTimeString(language.value, CLOCK)
   return {
-    ...{ width: at.clientWidth, height: HEIGHT, legend: { show: false } },
+    width: at.clientWidth,
+    height: HEIGHT,
+    legend: { show: false },
     cursor: { show: false },
     scales: {
       x: { range: (_, from, to) => [Math.min(from, to - MIN_SPAN_MS / 1000), to] },

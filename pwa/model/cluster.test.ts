@@ -6,7 +6,10 @@ import { instancesOf, memberAt, type Status } from './cluster.ts'
 import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './elections.ts'
 
 const member = (i: number, more: object = {}) => ({
-  ...{ id: `${i}00`, name: `r${i}`, number: i + 1, voter: true },
+  id: `${i}00`,
+  name: `r${i}`,
+  number: i + 1,
+  voter: true,
   ...more,
 })
 
@@ -16,9 +19,10 @@ test('marks an unresponsive replica as lost and takes lag from the leader', () =
   }
   const r1: Status = {
     raft: {
-      ...{ role: 'ROLE_LEADER', term: '7' },
+      role: 'ROLE_LEADER',
+      term: '7',
       members: [
-        member(2, { lag: '12', heardMsAgo: 3400 }),
+        member(2, { lag: '12', lastContactMsAgo: 3400 }),
         member(0, { lag: '0' }),
         member(1, { self: true }),
       ],
@@ -68,14 +72,12 @@ const event = (
   term: number,
   detail = '',
 ): ClusterEvent => ({
-  ...{
-    number: '1',
-    at: new Date(seconds * 1000).toISOString(),
-    kind,
-    memberName,
-    term: String(term),
-    detail,
-  },
+  number: '1',
+  at: new Date(seconds * 1000).toISOString(),
+  kind,
+  memberName,
+  term: String(term),
+  detail,
 })
 
 test("measures a leaderless gap from the lost leader's last message", () => {

@@ -53,7 +53,7 @@ type Member = {
   readonly voter?: boolean
   readonly self?: boolean
   readonly lag?: string
-  readonly heardMsAgo?: number
+  readonly lastContactMsAgo?: number
   readonly connection?: string
   readonly version?: string
   readonly diskBytes?: string
@@ -95,10 +95,16 @@ export function instancesOf(statuses: ReadonlyMap<string, Status | null>): Insta
       const status = statuses.get(member.name) ?? null
       const lastContacts = views
         .flatMap(({ raft }) => raft?.members ?? [])
-        .filter(({ name, self, heardMsAgo }) => name === member.name && !self && heardMsAgo !== undefined)
-        .map(({ heardMsAgo }) => heardMsAgo! / 1000)
+        .filter(
+          ({ name, self, lastContactMsAgo }) =>
+            name === member.name && !self && lastContactMsAgo !== undefined,
+        )
+        .map(({ lastContactMsAgo }) => lastContactMsAgo! / 1000)
       return {
-        ...{ name: member.name, id: member.id, number: member.number ?? 0, status },
+        name: member.name,
+        id: member.id,
+        number: member.number ?? 0,
+        status,
         role:
           status === null
             ? 'lost'

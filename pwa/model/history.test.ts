@@ -21,9 +21,13 @@ type StatusFields = {
 const MEMBERS = [0, 1].map((i) => ({ id: `${i}00`, name: `r${i}`, number: i + 1, voter: true, lag: '5' }))
 
 const statusOf = (name: string, fields: StatusFields): Status => ({
-  ...{ name, uptimeSeconds: fields.up ?? 10, state: fields.state ?? 'STATE_SERVING' },
+  name,
+  uptimeSeconds: fields.up ?? 10,
+  state: fields.state ?? 'STATE_SERVING',
   raft: {
-    ...{ role: fields.isLeader ? 'ROLE_LEADER' : 'ROLE_FOLLOWER', term: '7', members: MEMBERS },
+    role: fields.isLeader ? 'ROLE_LEADER' : 'ROLE_FOLLOWER',
+    term: '7',
+    members: MEMBERS,
     commitIndex: String(fields.commit ?? 1),
     appliedIndex: String(fields.applied ?? 1),
   },

@@ -13,8 +13,11 @@ test('a patch changes only the fields and torrents that it names', () => {
   const transfers = new Transfers()
   transfers.apply({ kind: 'state', number: 7, agent, torrents: [torrent('a'), torrent('b')] })
   const changes = transfers.apply({
-    ...{ kind: 'patch', number: 8, agent: { upLimit: 1024 } },
-    ...{ torrents: [{ infoHash: 'a', progress: 0.5 }], removed: ['b', 'never there'] },
+    kind: 'patch',
+    number: 8,
+    agent: { upLimit: 1024 },
+    torrents: [{ infoHash: 'a', progress: 0.5 }],
+    removed: ['b', 'never there'],
   })
   assert.deepEqual(changes, { changed: ['a'], removed: ['b'] })
   assert.deepEqual([...transfers.torrents.values()], [torrent('a', 0.5)])

@@ -28,7 +28,10 @@ export const rejectionReason = signal<PairingFailure | 'revoked' | null>(null)
 export const staleSince = signal<number | null>(null)
 export const agent = signal<AgentRow | null>(null)
 export const selection = signal<Selection>({
-  ...{ filter: 'all', order: 'added', search: '', label: null },
+  filter: 'all',
+  order: 'added',
+  search: '',
+  label: null,
   ...viewState.selection,
 })
 selection.subscribe((chosen) => {

@@ -85,11 +85,9 @@ function pairingUrlOf(offer: PairingOffer): typeof NO_PAIRING_URL {
     return { origin, address: pairingUrl(origin, code), isThere: isDirectlyReachable }
   const cluster = isServedByTracker ? location.origin : relay.origin
   return {
-    ...{
-      origin: `${cluster}${AGENTS_PATH}`,
-      address: relayedPairingUrl(cluster, code, relay.key),
-      isThere: true,
-    },
+    origin: `${cluster}${AGENTS_PATH}`,
+    address: relayedPairingUrl(cluster, code, relay.key),
+    isThere: true,
   }
 }
 

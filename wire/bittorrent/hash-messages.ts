@@ -33,7 +33,10 @@ export function decodeHashes(body: Uint8Array): Hashes | null {
   return {
     request: {
       piecesRoot: body.subarray(0, NODE_BYTES),
-      ...{ baseLayer: baseLayer!, index: index!, length: length!, proofLayers: proofLayers! },
+      baseLayer: baseLayer!,
+      index: index!,
+      length: length!,
+      proofLayers: proofLayers!,
     },
     hashes: body.subarray(REQUEST_BYTES),
   }

@@ -53,7 +53,13 @@ export type DnsMessage = {
 }
 
 const NUMBERS: Readonly<Record<string, number>> = {
-  ...{ A: 1, PTR: 12, TXT: 16, AAAA: 28, SRV: 33, NSEC: 47, ANY: 255 },
+  A: 1,
+  PTR: 12,
+  TXT: 16,
+  AAAA: 28,
+  SRV: 33,
+  NSEC: 47,
+  ANY: 255,
 }
 const NAMES = new Map(Object.entries(NUMBERS).map(([name, number]) => [number, name]))
 const INTERNET = 1

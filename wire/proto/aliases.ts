@@ -11,8 +11,13 @@ export const DEPRECATED_METHODS: Readonly<Record<string, string>> = {
   RotatePasskeyKey: 'RotateTicketKey',
 }
 
-/** Current JSON names of request fields, by deprecated name. JSON may use either spelling of a field. */
+/**
+ * Current JSON names of request fields, by deprecated name. JSON may use either spelling of a field. An alias
+ * applies only to requests that have a field with the current name.
+ */
 export const REQUEST_FIELD_ALIASES: Readonly<Record<string, string>> = {
+  infoHashes: 'entries',
+  info_hashes: 'entries',
   ticket: 'passkey',
   tickets: 'passkeys',
   allowPrivate: 'allowPrivateIps',

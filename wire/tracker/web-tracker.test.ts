@@ -22,8 +22,13 @@ test('parses an announce with offers and ignores unknown fields', () => {
   assert.deepEqual(
     read({ ...announce, ...amounts, event: 'started', offers: [offer(1), offer(2), offer(3)] }),
     {
-      ...{ kind: 'announce', infoHash: HASH, peerId: PEER, event: 'started', seeder: false },
-      ...{ downloadedBytes: 5, uploadedBytes: 0 },
+      kind: 'announce',
+      infoHash: HASH,
+      peerId: PEER,
+      event: 'started',
+      seeder: false,
+      downloadedBytes: 5,
+      uploadedBytes: 0,
       offers: [
         { id: '1'.repeat(20), sdp: 'v=1' },
         { id: '2'.repeat(20), sdp: 'v=2' },
@@ -60,7 +65,11 @@ test('parses a WebRTC answer and requires its recipient', () => {
     offer_id: 'o',
   }
   assert.deepEqual(read(answer), {
-    ...{ kind: 'answer', infoHash: HASH, peerId: PEER, to: 'p'.repeat(20), offer: { id: 'o', sdp: 'v=0' } },
+    kind: 'answer',
+    infoHash: HASH,
+    peerId: PEER,
+    to: 'p'.repeat(20),
+    offer: { id: 'o', sdp: 'v=0' },
   })
   const { to_peer_id, ...withoutRecipient } = answer
   assert.equal(read(withoutRecipient).kind, 'error')
@@ -71,7 +80,8 @@ test('parses a scrape of one or several torrents', () => {
   const other = 'b'.repeat(20)
   assert.deepEqual(read({ action: 'scrape', info_hash: HASH }), { kind: 'scrape', infoHashes: [HASH] })
   assert.deepEqual(read({ action: 'scrape', info_hash: [HASH, other] }), {
-    ...{ kind: 'scrape', infoHashes: [HASH, other] },
+    kind: 'scrape',
+    infoHashes: [HASH, other],
   })
   for (const info_hash of [undefined, [], [HASH, 5], Array(300).fill(HASH)])
     assert.equal(read({ action: 'scrape', info_hash }).kind, 'error')
@@ -97,13 +107,20 @@ test('responses have the fields that clients expect', () => {
   const counts = { seeders: 2, leechers: 3, completed: 4 }
   const countFields = { complete: 2, incomplete: 3, downloaded: 4 }
   assert.deepEqual(JSON.parse(announceReply(HASH, counts, 120)), {
-    ...{ action: 'announce', info_hash: HASH, interval: 120, ...countFields },
+    action: 'announce',
+    info_hash: HASH,
+    interval: 120,
+    ...countFields,
   })
   assert.deepEqual(JSON.parse(scrapeReply(new Map([[HASH, counts]]), 120)), {
-    ...{ action: 'scrape', files: { [HASH]: countFields }, flags: { min_request_interval: 120 } },
+    action: 'scrape',
+    files: { [HASH]: countFields },
+    flags: { min_request_interval: 120 },
   })
   assert.deepEqual(JSON.parse(failureReply('no', 'announce', HASH)), {
-    ...{ action: 'announce', info_hash: HASH, 'failure reason': 'no' },
+    action: 'announce',
+    info_hash: HASH,
+    'failure reason': 'no',
   })
   const passed = JSON.parse(forwardedSignal('offer', HASH, PEER, { id: 'o', sdp: 'v=0' }))
   assert.deepEqual(passed, { ...announce, offer_id: 'o', offer: { type: 'offer', sdp: 'v=0' } })

@@ -90,7 +90,9 @@ function announceOf(fields: Fields, infoHash: string, peerId: string): WebReques
   const offerList = Array.isArray(offers) ? offers : []
   const maxOffers = Math.min(MAX_OFFERS, typeof numwant === 'number' && numwant >= 0 ? numwant : MAX_OFFERS)
   return {
-    ...{ kind: 'announce', infoHash, peerId },
+    kind: 'announce',
+    infoHash,
+    peerId,
     event: known ? event : 'none',
     // A client that does not know the size yet (magnet link) sends null.
     seeder: (typeof left === 'number' || typeof left === 'string') && left !== '' && Number(left) === 0,
@@ -139,8 +141,12 @@ export const announceReply = (
   interval: number,
 ): string =>
   JSON.stringify({
-    ...{ action: 'announce', info_hash: infoHash, interval },
-    ...{ complete: seeders, incomplete: leechers, downloaded: completed },
+    action: 'announce',
+    info_hash: infoHash,
+    interval,
+    complete: seeders,
+    incomplete: leechers,
+    downloaded: completed,
   })
 
 export const scrapeReply = (files: ReadonlyMap<string, WebCounts>, interval: number): string =>
@@ -171,6 +177,9 @@ export const forwardedSignal = (
   { id, sdp }: Offer,
 ): string =>
   JSON.stringify({
-    ...{ action: 'announce', info_hash: infoHash, peer_id: peerId },
-    ...{ offer_id: id, [type]: { type, sdp } },
+    action: 'announce',
+    info_hash: infoHash,
+    peer_id: peerId,
+    offer_id: id,
+    [type]: { type, sdp },
   })

@@ -114,13 +114,11 @@ export class Devices {
     const newToken = randomBytes(32).toString('base64url')
     const free = this.unusedName(name || 'Device')
     const device = new Device({
-      ...{
-        name: free,
-        tokenHash: secretHash(newToken),
-        pairedBy: redeemed.issuedBy,
-        pairedAt: nowMs,
-        seenAt: nowMs,
-      },
+      name: free,
+      tokenHash: secretHash(newToken),
+      pairedBy: redeemed.issuedBy,
+      pairedAt: nowMs,
+      seenAt: nowMs,
     })
     this.devices.set(free, device)
     try {

@@ -85,7 +85,10 @@ test('ignores local addresses returned by a public node', () => {
   const random = new Random(9)
   const node = new Node(
     {
-      ...{ family: 4, id: random.bytes(20), readOnly: false, random: (n) => random.bytes(n) },
+      family: 4,
+      id: random.bytes(20),
+      readOnly: false,
+      random: (n) => random.bytes(n),
       send: (bytes, to) => void sent.push({ bytes, to }),
     },
     0,

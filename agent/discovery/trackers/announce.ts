@@ -200,8 +200,14 @@ function announceUdp(
         const { intervalSeconds, seeders, leechers, peers } = outcome.response
         const peersCount = deliverPeers(params, peers, outcome.from.address)
         resolve({
-          ...{ kind: 'success', intervalSeconds, minIntervalSeconds: null, warning: '' },
-          ...{ seeders, leechers, peersCount, from: endpointOf(outcome.from) },
+          kind: 'success',
+          intervalSeconds,
+          minIntervalSeconds: null,
+          warning: '',
+          seeders,
+          leechers,
+          peersCount,
+          from: endpointOf(outcome.from),
         })
       }
     },
@@ -224,9 +230,20 @@ function requestOf(
   const { pathname, search } = new URL(url)
   const { key } = context
   const request: Request = {
-    ...{ kind: 'announce', connectionId, transactionId, infoHash, peerId, port, key, ip: 0 },
-    ...{ uploaded: BigInt(stats.uploaded), downloaded: BigInt(stats.downloaded), left: BigInt(stats.left) },
-    ...{ event: EVENTS[event], numWant: numwant, urlData: new Uint8Array() },
+    kind: 'announce',
+    connectionId,
+    transactionId,
+    infoHash,
+    peerId,
+    port,
+    key,
+    ip: 0,
+    uploaded: BigInt(stats.uploaded),
+    downloaded: BigInt(stats.downloaded),
+    left: BigInt(stats.left),
+    event: EVENTS[event],
+    numWant: numwant,
+    urlData: new Uint8Array(),
   }
   const urlData = signer?.urlData(encodeRequest(request), pathname + search) ?? pathname + search
   return { ...request, urlData: new TextEncoder().encode(urlData) }
@@ -247,14 +264,13 @@ async function announceHttp(
   const id = trackerIds.get(targetKey)
   const announce = `${withoutFragment}${withoutFragment.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
   const fetched = await fetchWithLimits(params.signer?.url(announce) ?? announce, {
-    ...{
-      addressPolicy: context.addressPolicy,
-      agents: context.agents,
-      family,
-      signal,
-      timeoutMs: HTTP_TIMEOUT_MS,
-    },
-    ...{ maxBytes: REPLY_LIMITS.bytes, headers: { 'user-agent': context.userAgent } },
+    addressPolicy: context.addressPolicy,
+    agents: context.agents,
+    family,
+    signal,
+    timeoutMs: HTTP_TIMEOUT_MS,
+    maxBytes: REPLY_LIMITS.bytes,
+    headers: { 'user-agent': context.userAgent },
   })
   if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }
   const from = endpointOf({ address: fetched.address, port: target.port })
@@ -297,9 +313,12 @@ export function httpReply(
   const external = reply.externalIp === undefined ? null : externalIpText(reply.externalIp)
   if (external !== null) params.onExternalAddress(external)
   return {
-    ...{ kind: 'success', intervalSeconds: reply.intervalSeconds, warning: sanitize(reply.warning ?? '') },
-    ...{ minIntervalSeconds: reply.minIntervalSeconds ?? null },
-    ...{ seeders: reply.complete ?? 0, leechers: reply.incomplete ?? 0 },
+    kind: 'success',
+    intervalSeconds: reply.intervalSeconds,
+    warning: sanitize(reply.warning ?? ''),
+    minIntervalSeconds: reply.minIntervalSeconds ?? null,
+    seeders: reply.complete ?? 0,
+    leechers: reply.incomplete ?? 0,
     peersCount: deliverPeers(params, reply.peers, address) + params.resolveNames(reply.peers),
     from: params.from,
   }

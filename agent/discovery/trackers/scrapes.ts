@@ -120,13 +120,11 @@ export class Scrapes {
     const { addressPolicy, agents, userAgent } = this.context
     const fullUrl = `${entry}${entry.includes('?') ? '&' : '?'}${scrapeQuery(infoHashes)}`
     const fetched = await fetchWithLimits(signerFor(this.context, url, false)?.url(fullUrl) ?? fullUrl, {
-      ...{
-        addressPolicy,
-        agents,
-        signal: this.stopping.signal,
-        timeoutMs: HTTP_TIMEOUT_MS,
-        maxBytes: MAX_RESPONSE_BYTES,
-      },
+      addressPolicy,
+      agents,
+      signal: this.stopping.signal,
+      timeoutMs: HTTP_TIMEOUT_MS,
+      maxBytes: MAX_RESPONSE_BYTES,
       headers: { 'user-agent': userAgent },
     })
     const reply = fetched.ok ? decodeScrapeReply(fetched.bytes) : null

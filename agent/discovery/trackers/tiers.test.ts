@@ -16,7 +16,10 @@ const successReply = (c?: Case): Reply => ({
   intervalSeconds: c === undefined ? 1800 : integerOption(c, 'interval', 1800),
   minIntervalSeconds: c?.options.has('min') ? integerOption(c, 'min') : null,
   from: '192.0.2.1:6969',
-  ...{ seeders: 0, leechers: 0, warning: '', peersCount: c === undefined ? 3 : integerOption(c, 'peers', 3) },
+  seeders: 0,
+  leechers: 0,
+  warning: '',
+  peersCount: c === undefined ? 3 : integerOption(c, 'peers', 3),
 })
 
 /** One torrent with scripted trackers and a virtual clock. */
@@ -76,7 +79,8 @@ const reply = (c: Case): Reply => {
   if (c.args[1] === 'unresponsive') return { kind: 'silent', reason: '' }
   const retry = c.options.get('retry')
   return {
-    ...{ kind: 'refused', reason: '' },
+    kind: 'refused',
+    reason: '',
     retrySeconds: retry === undefined ? null : retry === 'never' ? 'never' : Number(retry),
   }
 }

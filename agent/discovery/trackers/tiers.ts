@@ -179,14 +179,14 @@ export class Tiers {
     const minIntervalMs = Math.min(DAY_MS, Math.max(MIN_INTERVAL_MS, (reply.minIntervalSeconds ?? 0) * 1000))
     const intervalMs = Math.max(minIntervalMs, Math.min(DAY_MS, reply.intervalSeconds * 1000))
     Object.assign(tracker, {
-      ...{
-        state: 'working',
-        failures: 0,
-        isRegistered: true,
-        message: reply.warning,
-        lastEndpoint: reply.from,
-      },
-      ...{ seeders: reply.seeders, leechers: reply.leechers, peersCount: reply.peersCount },
+      state: 'working',
+      failures: 0,
+      isRegistered: true,
+      message: reply.warning,
+      lastEndpoint: reply.from,
+      seeders: reply.seeders,
+      leechers: reply.leechers,
+      peersCount: reply.peersCount,
     })
     // If peers are needed and none were returned, re-announce after `min interval`.
     const retryEarly = returnedNoPeers(tracker, stats) && reply.minIntervalSeconds !== null
@@ -315,8 +315,18 @@ const returnedNoPeers = (tracker: Tracker, { left, peersWanted }: AnnounceStats)
   left > 0 && peersWanted > 0 && tracker.peersCount === 0
 
 const newTracker = (url: string, refusal: string | null): Tracker => ({
-  ...{ url, tier: 0, state: refusal === null ? 'idle' : 'unusable', message: refusal ?? '' },
+  url,
+  tier: 0,
+  state: refusal === null ? 'idle' : 'unusable',
+  message: refusal ?? '',
   lastEndpoint: '',
-  ...{ seeders: 0, leechers: 0, peersCount: 0, failures: 0, isRegistered: false, needsCompleted: false },
-  ...{ announcedAtMs: NEVER_ANNOUNCED, dueMs: NEVER_ANNOUNCED, earliestMs: NEVER_ANNOUNCED },
+  seeders: 0,
+  leechers: 0,
+  peersCount: 0,
+  failures: 0,
+  isRegistered: false,
+  needsCompleted: false,
+  announcedAtMs: NEVER_ANNOUNCED,
+  dueMs: NEVER_ANNOUNCED,
+  earliestMs: NEVER_ANNOUNCED,
 })

@@ -37,7 +37,8 @@ function agent(urls: readonly string[], port = 7001, signer: Signer | null = nul
     addressPolicy: newAddressPolicy(urls),
     key: 0xfeed,
     port: () => port,
-    ...{ userAgent: 'Skep/test', signer },
+    userAgent: 'Skep/test',
+    signer,
   })
   opened.push(() => trackers.stop())
   return trackers
@@ -47,8 +48,12 @@ const torrent = (
   tiers: readonly (readonly string[])[],
   more: Partial<TorrentOptions> = {},
 ): TorrentOptions => ({
-  ...{ peerId: new Uint8Array(20).fill(0x41), infoHashes: [HASH], tiers, private: false },
-  ...{ stats: () => ({ uploaded: 0, downloaded: 0, left: 100, peersWanted: 30 }), onPeers: () => {} },
+  peerId: new Uint8Array(20).fill(0x41),
+  infoHashes: [HASH],
+  tiers,
+  private: false,
+  stats: () => ({ uploaded: 0, downloaded: 0, left: 100, peersWanted: 30 }),
+  onPeers: () => {},
   ...more,
 })
 

@@ -137,11 +137,9 @@ export function openTrackers(options: TrackersOptions): Trackers {
   const clock = { now: () => performance.now(), after: (ms: number, run: () => void) => setTimeout(run, ms) }
   const external = new Set<string>()
   const shared: Shared = {
-    ...{
-      context: { signer: null, ...options, udp, agents, hosts, records, peerNames: new PeerNames() },
-      port: options.port,
-      pacer: new AnnouncePacer(clock),
-    },
+    context: { signer: null, ...options, udp, agents, hosts, records, peerNames: new PeerNames() },
+    port: options.port,
+    pacer: new AnnouncePacer(clock),
     stoppingSessions: new StoppingSessions(),
     onExternalAddress(address) {
       external.delete(address)
@@ -164,14 +162,12 @@ export function openTrackers(options: TrackersOptions): Trackers {
     scrape: (infoHash, urls, onView) =>
       scrapes.subscribe(infoHash, urls, (url, counts) =>
         onView({
-          ...{
-            tracker: trackerOrigin(url),
-            tier: 0,
-            state: 'working',
-            message: '',
-            lastEndpoint: '',
-            nextMs: null,
-          },
+          tracker: trackerOrigin(url),
+          tier: 0,
+          state: 'working',
+          message: '',
+          lastEndpoint: '',
+          nextMs: null,
           ...counts,
         }),
       ),
@@ -386,11 +382,13 @@ class Torrent implements TorrentTrackers {
     return [...ownTrackers.trackers, ...extraTiers.trackers].map((tracker, i) => {
       const { url, tier, state, message, lastEndpoint, seeders, leechers, dueMs } = tracker
       return {
-        ...{
-          tracker: trackerOrigin(url),
-          tier: i < ownTrackers.trackers.length ? tier : firstExtraTier + tier,
-        },
-        ...{ state, message, lastEndpoint, seeders, leechers },
+        tracker: trackerOrigin(url),
+        tier: i < ownTrackers.trackers.length ? tier : firstExtraTier + tier,
+        state,
+        message,
+        lastEndpoint,
+        seeders,
+        leechers,
         nextMs:
           state === 'working' || (state === 'failing' && dueMs < 1e15) ? Math.max(0, dueMs - nowMs) : null,
       }

@@ -54,7 +54,10 @@ class World {
     const cancel = this.requests.request(this.clock.now(), {
       endpoints: addresses.map((address) => ({ address, port: 6969 })),
       buildRequest: (connectionId, transactionId) => ({
-        ...{ kind: 'scrape', connectionId, transactionId, infoHashes: [new Uint8Array(20)] },
+        kind: 'scrape',
+        connectionId,
+        transactionId,
+        infoHashes: [new Uint8Array(20)],
       }),
       done: (outcome) => {
         const from = 'from' in outcome ? ` by ${outcome.from.address}` : ''

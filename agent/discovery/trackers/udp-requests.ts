@@ -116,7 +116,9 @@ export class UdpRequests {
     const request: Pending = {
       spec,
       servers: servers.toSorted((a, b) => (penalty(a) === penalty(b) ? 0 : penalty(a) - penalty(b))),
-      ...{ attempts: new Set(), deadlineMs: nowMs + REQUEST_TIMEOUT_MS, nextMs: nowMs },
+      attempts: new Set(),
+      deadlineMs: nowMs + REQUEST_TIMEOUT_MS,
+      nextMs: nowMs,
     }
     this.pending.add(request)
     this.tryNextEndpoint(request, nowMs)
@@ -195,8 +197,15 @@ export class UdpRequests {
     const known = this.servers.get(key)
     if (known !== undefined) return known
     const server: Server = {
-      ...{ address, port, isMulticast: scopeOf(address) === 'multicast', id: 0n, idExpiresAtMs: LONG_AGO },
-      ...{ rttMs: NEVER, unresponsiveAtMs: LONG_AGO, connect: null, waiting: new Set() },
+      address,
+      port,
+      isMulticast: scopeOf(address) === 'multicast',
+      id: 0n,
+      idExpiresAtMs: LONG_AGO,
+      rttMs: NEVER,
+      unresponsiveAtMs: LONG_AGO,
+      connect: null,
+      waiting: new Set(),
     }
     this.servers.set(key, server)
     // Pending requests hold their own references, so eviction loses only cached state.
@@ -209,7 +218,12 @@ export class UdpRequests {
     const waitMs = Math.min(MAX_FAILOVER_MS, Math.max(MIN_FAILOVER_MS, server.rttMs * FAILOVER_RTTS))
     request.nextMs = request.servers.length > 0 ? nowMs + waitMs : NEVER
     const attempt: Attempt = {
-      ...{ request, server, transaction: -1, sentMs: nowMs, dueMs: NEVER, sent: 0 },
+      request,
+      server,
+      transaction: -1,
+      sentMs: nowMs,
+      dueMs: NEVER,
+      sent: 0,
       usesCachedId: server.idExpiresAtMs > nowMs,
     }
     attempt.transaction = this.transactionOf(attempt)

@@ -35,7 +35,9 @@ export function openUdpTrackers(hosts: TrackerHosts): UdpTrackers {
     const known = sockets.get(family)
     if (known !== undefined) return known
     const socket = createSocket({
-      ...{ type: `udp${family}`, ipv6Only: family === 6, recvBufferSize: BUFFER_BYTES },
+      type: `udp${family}`,
+      ipv6Only: family === 6,
+      recvBufferSize: BUFFER_BYTES,
       // Skip DNS, so that the address checked by the SSRF policy is the one used.
       lookup: (host, _options, found) => found(null, host, family),
     })

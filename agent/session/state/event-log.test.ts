@@ -6,8 +6,14 @@ import type { TrackerView } from '../../discovery/trackers/trackers.ts'
 import { EventLog } from './event-log.ts'
 
 const view = (state: TrackerView['state'], message = ''): TrackerView => ({
-  ...{ tracker: 'http://tracker.example', tier: 0, state, message, lastEndpoint: '' },
-  ...{ seeders: 0, leechers: 0, nextMs: null },
+  tracker: 'http://tracker.example',
+  tier: 0,
+  state,
+  message,
+  lastEndpoint: '',
+  seeders: 0,
+  leechers: 0,
+  nextMs: null,
 })
 
 test('keeps one entry per tracker and replaces it only when the status or error changes', () => {

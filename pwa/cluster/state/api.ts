@@ -35,7 +35,8 @@ async function post(
   const response = await fetch(path, {
     method: 'POST',
     headers: {
-      ...{ authorization: `Bearer ${paired.value?.token ?? ''}`, 'content-type': type },
+      authorization: `Bearer ${paired.value?.token ?? ''}`,
+      'content-type': type,
       ...(member === '' ? {} : { [MEMBER_HEADER]: member }),
     },
     body,

@@ -154,7 +154,7 @@ const aborted = (signal: AbortSignal): Promise<void> =>
   })
 
 const isApplied = (changes: Changes, list: AnyList, bytes: Uint8Array): boolean =>
-  changes.access(list).active && Buffer.concat(changes.infoHashes(list)).equals(bytes)
+  changes.access(list).active && Buffer.concat(changes.entries(list)).equals(bytes)
 
 async function commit(changes: Changes, list: AnyList, bytes: Uint8Array): Promise<void> {
   // The leader may have committed the same list from its own file already. Only the leader can change lists.

@@ -5,13 +5,18 @@ import { once } from 'node:events'
 import { createServer, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
-import { AllowPrivateIps, PasskeyMode, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import {
+  AccessList,
+  AllowPrivateIps,
+  PasskeyMode,
+  TokenRole,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 import { isStream } from '../../frontend/http/common/messages.ts'
-import { ROOT, startFixture } from './fixture.case.ts'
 import { RpcDispatcher } from '../../frontend/rpc/service.ts'
+import { ROOT, startFixture } from './fixture.case.ts'
 
 const post = (port: number, method: string, body: object, token = ROOT): Promise<Response> =>
   fetch(`http://127.0.0.1:${port}/skep.cluster.v1.Cluster/${method}`, {
@@ -31,6 +36,13 @@ test('the control API accepts deprecated methods and JSON names, with the same p
     [settings?.passkeys, settings?.allowPrivateIps],
     [PasskeyMode.REQUIRED, AllowPrivateIps.OFF],
   )
+  const infoHashes = [btoa('x'.repeat(20))]
+  await post(port, 'ChangeAccess', {
+    list: 'ACCESS_LIST_DENY',
+    operation: 'ACCESS_OPERATION_ADD',
+    infoHashes,
+  })
+  assert.equal((await root.getAccess({ list: AccessList.DENY })).entries.length, 1)
   const { text: reader } = await root.addToken({ name: 'reader', role: TokenRole.READER })
   assert.equal((await post(port, 'ListTickets', {}, reader)).status, 200)
   assert.equal((await post(port, 'GetTicket', { name }, reader)).status, 403)
@@ -44,8 +56,8 @@ test('the control API accepts deprecated methods and JSON names, with the same p
 test('the tracker API accepts deprecated JSON names in unary and streaming calls', async () => {
   const seen: unknown[] = []
   const service = new RpcDispatcher((router) => {
-    router.rpc(Tracker.method.scrape, ({ passkey }) => {
-      seen.push(passkey)
+    router.rpc(Tracker.method.scrape, ({ passkey, infoHashes }) => {
+      seen.push(passkey, infoHashes.length)
       return {}
     })
     router.rpc(Tracker.method.watchSwarms, async function* ({ maxPeers }) {
@@ -71,7 +83,7 @@ test('the tracker API accepts deprecated JSON names in unary and streaming calls
     JSON.stringify({ infoHashes: [btoa('x'.repeat(20))], ticket: 'abc' }),
   )
   await call('WatchSwarms', 'application/connect+json', '\0\0\0\0\x0f{"peersMost":7}')
-  assert.deepEqual(seen, ['abc', 7])
+  assert.deepEqual(seen, ['abc', 1, 7])
 })
 
 test('the client falls back to deprecated methods if the replica lacks the current ones', async (t) => {

@@ -1,14 +1,14 @@
 // Reads the cluster's settings and access lists, and changes them through the Raft log, one change at a time.
 // Rejects out-of-range settings and list updates with a stale revision.
 
-import { type AccessOperation, ALLOW, accessEntries, accessState, DENY } from '../../swarm/table/access.ts'
 import { accessEntry, networksEntry, settingsEntry } from '../../swarm/entries/entry.ts'
+import { type AccessOperation, ALLOW, accessEntries, accessState, DENY } from '../../swarm/table/access.ts'
 import { C_ACCESS, MAX_DENIED_NETWORKS } from '../../swarm/table/layout.ts'
 import {
   type AnyList,
   DENIED_NETWORKS,
-  deniedNetworks,
   DENIED_NETWORKS_MIN_VERSION,
+  deniedNetworks,
   networksState,
 } from '../../swarm/table/networks.ts'
 import { type Settings, settingsAt, validateSettings } from '../../swarm/table/settings.ts'
@@ -37,7 +37,7 @@ export type Changes = {
   changeSettings(change: Partial<Settings>): Promise<ChangeResult>
   access(list: AnyList): AccessView
   /** Returns a list's sorted 20-byte entries: info hashes, or networks (wire/net/network.ts). */
-  infoHashes(list: AnyList): Uint8Array[]
+  entries(list: AnyList): Uint8Array[]
   /**
    * Changes a list. A null `expectedRevision` skips the revision check. `hashes` holds concatenated 20-byte
    * entries.
@@ -94,7 +94,7 @@ export function createChanges(
         return await commit(settingsEntry(change))
       }),
     access: (list) => stateOf(store, list),
-    infoHashes: (list) =>
+    entries: (list) =>
       list === DENIED_NETWORKS
         ? deniedNetworks(store)
         : readConsistently(store, () => accessEntries(store, list)).sort((a, b) => Buffer.compare(a, b)),
@@ -107,7 +107,8 @@ export function createChanges(
             reason: `the list is at revision ${before.revision}, not the expected revision ${expectedRevision}`,
           }
         if (list === DENIED_NETWORKS) {
-          if (store.clusterVersion < DENIED_NETWORKS_MIN_VERSION) return { kind: 'refused', reason: clusterVersionTooLow(store.clusterVersion) }
+          if (store.clusterVersion < DENIED_NETWORKS_MIN_VERSION)
+            return { kind: 'refused', reason: clusterVersionTooLow(store.clusterVersion) }
           const existing = operation === 'replace' ? 0 : before.entries
           if (existing + hashes.length / 20 > MAX_DENIED_NETWORKS && operation !== 'remove')
             return { kind: 'full', reason: `at most ${MAX_DENIED_NETWORKS} networks can be denied` }
@@ -135,11 +136,14 @@ function resultOf(outcome: 'committed' | 'refused' | 'unknown', leaderHint: stri
   if (outcome === 'refused')
     return {
       kind: 'refused',
-      reason: leaderHint || 'this replica cannot store changes because its disk is full; free some space and try again',
+      reason:
+        leaderHint ||
+        'this replica cannot store changes because its disk is full; free some space and try again',
     }
   return {
     kind: 'unknown',
-    reason: 'the change was not committed in time and may still be applied; check its result before you retry',
+    reason:
+      'the change was not committed in time and may still be applied; check its result before you retry',
   }
 }
 

@@ -27,8 +27,8 @@ import { Tokens } from '../auth/tokens.ts'
 import { controlToken } from '../keys/network-key.ts'
 import { createChanges, type Propose } from './changes.ts'
 import { clusterRoutes } from './cluster.ts'
-import { startControlServer } from './server.ts'
 import { RUNNING_STUBS } from './fixture.case.ts'
+import { startControlServer } from './server.ts'
 
 const TOKEN = controlToken('0123456789abcdef0123456789abcdef')
 const HASH = Buffer.alloc(20, 7)
@@ -266,35 +266,35 @@ test('access lists support replace, add, remove and off, with revision and capac
   const ctl = client(url)
   const list = AccessList.DENY
   const other = Buffer.alloc(20, 1)
-  const replaced = await ctl.changeAccess({ list, operation: AccessOperation.REPLACE, infoHashes: [HASH] })
+  const replaced = await ctl.changeAccess({ list, operation: AccessOperation.REPLACE, entries: [HASH] })
   assert.deepEqual([replaced.active, replaced.entries, replaced.revision], [true, 1, 1])
   await ctl.changeAccess({
     list,
     operation: AccessOperation.ADD,
-    infoHashes: [other, HASH],
+    entries: [other, HASH],
     expectedRevision: 1,
   })
   const both = await ctl.getAccess({ list })
   assert.deepEqual(
-    both.infoHashes.map((hash) => hash[0]),
+    both.entries.map((hash) => hash[0]),
     [1, 7],
   )
   const stale = ctl.changeAccess({
     list,
     operation: AccessOperation.REMOVE,
-    infoHashes: [other],
+    entries: [other],
     expectedRevision: 1,
   })
   await assert.rejects(stale, failsWith(Code.Aborted, /revision 2/))
-  await ctl.changeAccess({ list, operation: AccessOperation.REMOVE, infoHashes: [other] })
+  await ctl.changeAccess({ list, operation: AccessOperation.REMOVE, entries: [other] })
   const many = Array.from({ length: 10 }, (_, i) => Buffer.alloc(20, 100 + i))
   const full = ctl.changeAccess({
     list: AccessList.ALLOW,
     operation: AccessOperation.REPLACE,
-    infoHashes: many,
+    entries: many,
   })
   await assert.rejects(full, failsWith(Code.ResourceExhausted, /can hold 10 /))
-  const short = ctl.changeAccess({ list, operation: AccessOperation.ADD, infoHashes: [Buffer.alloc(19)] })
+  const short = ctl.changeAccess({ list, operation: AccessOperation.ADD, entries: [Buffer.alloc(19)] })
   await assert.rejects(short, failsWith(Code.InvalidArgument, /20 bytes/))
   await assert.rejects(ctl.getAccess({}), failsWith(Code.InvalidArgument, /allow, deny or networks/))
   const off = await ctl.changeAccess({ list, operation: AccessOperation.OFF })
@@ -369,11 +369,11 @@ test('malformed HTTP closes the connection without affecting the server', async 
 
 test('an oversized request body is rejected', async (t) => {
   const { url } = await startFixture(t)
-  const infoHashes = [Buffer.alloc(9 * 1024 * 1024)]
+  const entries = [Buffer.alloc(9 * 1024 * 1024)]
   const large = client(url).changeAccess({
     list: AccessList.DENY,
     operation: AccessOperation.ADD,
-    infoHashes,
+    entries,
   })
   await assert.rejects(large, failsWith(Code.ResourceExhausted, /larger/))
 })

@@ -111,18 +111,18 @@ export const clusterRoutes =
         const { changes } = requireMember()
         const number = listOf(list)
         const { active, revision } = changes.access(number)
-        return { active, revision, infoHashes: changes.infoHashes(number) as Uint8Array<ArrayBuffer>[] }
+        return { active, revision, entries: changes.entries(number) as Uint8Array<ArrayBuffer>[] }
       },
-      async changeAccess({ list, operation, infoHashes, expectedRevision }) {
+      async changeAccess({ list, operation, entries, expectedRevision }) {
         const { changes } = requireMember()
         const number = listOf(list)
         const named = OPERATIONS[operation]
         if (named === undefined)
           throw new ConnectError('operation must be replace, add, remove or off', Code.InvalidArgument)
-        if (infoHashes.some((hash) => hash.length !== INFO_HASH_BYTES))
+        if (entries.some((hash) => hash.length !== INFO_HASH_BYTES))
           throw new ConnectError(`each info_hash must have ${INFO_HASH_BYTES} bytes`, Code.InvalidArgument)
         assertChanged(
-          await changes.changeAccess(number, named, expectedRevision ?? null, Buffer.concat(infoHashes)),
+          await changes.changeAccess(number, named, expectedRevision ?? null, Buffer.concat(entries)),
         )
         return changes.access(number)
       },

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { readClientKey } from '@skep/wire/crypto/signing.ts'
 import {
   AccessList,
   AccessOperation,
@@ -10,7 +11,6 @@ import {
   Publishers,
   TokenRole,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { readClientKey } from '@skep/wire/crypto/signing.ts'
 import { C_CREDENTIAL_KEYS } from '../../swarm/table/layout.ts'
 import { ROOT, startFixture } from './fixture.case.ts'
 
@@ -157,14 +157,14 @@ test('changes are audited with caller, address, request and outcome, but without
   const { text } = await root.addToken({ name: 'ada', role: TokenRole.OPERATOR })
   const ada = client(text)
   await ada.changeSettings({ intervalSeconds: 900, publish: Publishers.NOBODY })
-  const infoHashes = Array.from({ length: 9 }, () => HASH)
-  await ada.changeAccess({ list: AccessList.DENY, operation: AccessOperation.ADD, infoHashes })
+  const entries = Array.from({ length: 9 }, () => HASH)
+  await ada.changeAccess({ list: AccessList.DENY, operation: AccessOperation.ADD, entries })
   const { text: passkey } = await ada.addPasskey({ name: 'b "c"=d' })
   await assert.rejects(ada.revokePasskey({ name: 'eve' }))
   await assert.rejects(ada.stop({}))
   const hash = '07'.repeat(20)
   const [from, who] = ['127.0.0.1', { who: 'ada', role: 'operator' }]
-  const summary = `ChangeAccess list=deny operation=add info_hashes=${hash},${hash},${hash} and 6 more`
+  const summary = `ChangeAccess list=deny operation=add entries=${hash},${hash},${hash} and 6 more`
   assert.deepEqual(audits, [
     { who: 'root', role: 'admin', from, what: 'AddToken name=ada role=operator', outcome: 'done' },
     { ...who, from, what: 'ChangeSettings interval_seconds=900 publish=nobody', outcome: 'done' },

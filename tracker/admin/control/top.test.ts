@@ -11,10 +11,7 @@ test('Top reports the busiest clients by network', async (t) => {
   const response = await (await startFixture(t)).root.top({})
   const [{ name, perSecond, action }] = response.networks as [(typeof response.networks)[0]]
   assert.deepEqual([name, perSecond, action], ['192.0.2.0/24', 80, Action.RATE_LIMITED])
-  assert.match(
-    topTable(response),
-    /192\.0\.2\.0\/24 +80 +50\.0 % {2}rate-limited\n\ntorrent.*\nno requests/,
-  )
+  assert.match(topTable(response), /192\.0\.2\.0\/24 +80 +50\.0 % {2}rate-limited\n\ntorrent.*\nno requests/)
 })
 
 test('denied networks are normalized, deduplicated and removable', async (t) => {
@@ -23,9 +20,9 @@ test('denied networks are normalized, deduplicated and removable', async (t) => 
   const list = AccessList.NETWORKS
   const [near, far] = [bytes('192.0.2.0/24'), bytes('2001:db8::/32')]
   const operation = AccessOperation.REPLACE
-  const change = await root.changeAccess({ list, operation, infoHashes: [near, far, bytes('192.0.2.9/24')] })
+  const change = await root.changeAccess({ list, operation, entries: [near, far, bytes('192.0.2.9/24')] })
   assert.deepEqual([change.active, change.entries], [true, 2])
-  await root.changeAccess({ list, operation: AccessOperation.REMOVE, infoHashes: [near] })
-  const { infoHashes } = await root.getAccess({ list })
-  assert.deepEqual(infoHashes.map(formatNetwork), ['2001:db8::/32'])
+  await root.changeAccess({ list, operation: AccessOperation.REMOVE, entries: [near] })
+  const { entries } = await root.getAccess({ list })
+  assert.deepEqual(entries.map(formatNetwork), ['2001:db8::/32'])
 })

@@ -61,7 +61,7 @@ async function access(
   if (action === 'list') {
     const response = await client.getAccess({ list })
     const networks = list === AccessList.NETWORKS
-    const hashes = response.infoHashes.map((hash) =>
+    const hashes = response.entries.map((hash) =>
       networks ? formatNetwork(hash) : Buffer.from(hash).toString('hex'),
     )
     if (json)
@@ -99,7 +99,7 @@ async function access(
     options.revision === undefined
       ? {}
       : { expectedRevision: parseWholeNumber('--revision', String(options.revision)) }
-  const response = await client.changeAccess({ list, operation, infoHashes: split(hashes), ...revision })
+  const response = await client.changeAccess({ list, operation, entries: split(hashes), ...revision })
   if (json) print(toJson('access', response))
   else
     print(

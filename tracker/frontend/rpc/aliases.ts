@@ -22,8 +22,9 @@ export function acceptDeprecatedNames({ handlers }: ConnectRouter): void {
   const renamed = Object.values(REQUEST_FIELD_ALIASES)
   for (const [i, original] of [...handlers].entries()) {
     const { method, requestPath } = original
-    const handler = method.input.fields.some(({ jsonName }) => renamed.includes(jsonName))
-      ? Object.assign((request: UniversalServerRequest) => original(translated(request)), original)
+    const fields = method.input.fields.map(({ jsonName }) => jsonName)
+    const handler = fields.some((name) => renamed.includes(name))
+      ? Object.assign((request: UniversalServerRequest) => original(translated(request, fields)), original)
       : original
     handlers[i] = handler
     const old = DEPRECATED_METHODS[method.name]
@@ -35,13 +36,13 @@ const atPath = (handler: UniversalHandler, requestPath: string): UniversalHandle
   Object.assign((request: UniversalServerRequest) => handler(request), handler, { requestPath })
 
 /** Returns an uncompressed JSON request with current field names. Returns other requests unchanged. */
-function translated(request: UniversalServerRequest): UniversalServerRequest {
+function translated(request: UniversalServerRequest, fields: readonly string[]): UniversalServerRequest {
   const type = /^application\/(connect\+)?json/i.exec(request.header.get('content-type') ?? '')
   const encoding = request.header.get(type?.[1] ? 'connect-content-encoding' : 'content-encoding')
   if (type === null || (encoding ?? 'identity') !== 'identity') return request
   const header = new Headers(request.header)
   header.delete('content-length')
-  const body = translatedBody(request.body as AsyncIterable<Uint8Array>, type[1] !== undefined)
+  const body = translatedBody(request.body as AsyncIterable<Uint8Array>, type[1] !== undefined, fields)
   return { ...request, header, body }
 }
 
@@ -49,6 +50,7 @@ function translated(request: UniversalServerRequest): UniversalServerRequest {
 async function* translatedBody(
   body: AsyncIterable<Uint8Array>,
   isStream: boolean,
+  fields: readonly string[],
 ): AsyncGenerator<Uint8Array> {
   const buffered: Uint8Array[] = []
   let size = 0
@@ -64,10 +66,10 @@ async function* translatedBody(
   // Latin-1 maps bytes to characters one to one, so all other bytes are preserved.
   const text = complete
     .toString('latin1', start)
-    .replace(
-      DEPRECATED_MEMBER,
-      (_, key: string, prefix?: string) =>
-        `"${REQUEST_FIELD_ALIASES[key]}":${prefix === undefined ? '' : `"${ENUM_PREFIX_ALIASES[prefix]}`}`,
+    .replace(DEPRECATED_MEMBER, (member, key: string, prefix?: string) =>
+      fields.includes(REQUEST_FIELD_ALIASES[key]!)
+        ? `"${REQUEST_FIELD_ALIASES[key]}":${prefix === undefined ? '' : `"${ENUM_PREFIX_ALIASES[prefix]}`}`
+        : member,
     )
   if (isStream) complete.writeUInt32BE(text.length, 1)
   yield Buffer.concat([complete.subarray(0, start), Buffer.from(text, 'latin1')])

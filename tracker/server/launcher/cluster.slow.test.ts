@@ -10,13 +10,13 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { newCommand, UsageError } from '@skep/cli/command.ts'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { addConfigFlags, configOf } from '../../config/table.ts'
-import { addReplicasFlag, replicasOf } from './cluster.ts'
-import { replicaPlans } from './cluster-plan.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { ctl as ctlHere, tempDir, LOCAL, skep } from './process.case.ts'
+import { addConfigFlags, configOf } from '../../config/table.ts'
+import { addReplicasFlag, replicasOf } from './cluster.ts'
+import { replicaPlans } from './cluster-plan.ts'
+import { ctl as ctlHere, LOCAL, skep, tempDir } from './process.case.ts'
 
 const HASH = Buffer.from('0123456789abcdef0123456789abcdef01234567', 'hex')
 /** Retransmission interval, shorter than in BEP 15. */
@@ -101,7 +101,10 @@ test('three replicas agree, lose nothing when the leader is killed, and issue co
   const exitedProcess = await leaderOf(rows, ctl)
   const leader = rows[exitedProcess]!.name
   const { text: table } = await ctl(rows[exitedProcess]!, 'members')
-  assert.match(table, new RegExp(`^${exitedProcess + 1} +${leader} \\* +leader +127\\.0\\.0\\.1:\\d+ +0 `, 'm'))
+  assert.match(
+    table,
+    new RegExp(`^${exitedProcess + 1} +${leader} \\* +leader +127\\.0\\.0\\.1:\\d+ +0 `, 'm'),
+  )
   assert.equal(table.match(/^\d +r\d +voter .* ago +connected .*\d+$/gm)?.length, 2, table)
   const follower = rows[(exitedProcess + 1) % 3]!
   const joining = await ctl(follower, 'add', 'r3')
@@ -212,7 +215,7 @@ test('a replica that waits to bootstrap names the missing members and stops clea
       `--replica-port=${replicaPort}`,
     ])
   const waiting = start(port)
-  await waiting.waitForOutput(/no answer from r1, r2/)
+  await waiting.waitForOutput(/no response from r1, r2/)
   waiting.child.kill('SIGTERM')
   const waited = await waiting.ended
   assert.equal(waited.code, 0, waited.out)

@@ -5,7 +5,7 @@ import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePort } from '@skep/testing/harness/ports.ts'
-import { announce, startServing, ctl as ctlHere, tempDir, trackerUntil } from './process.case.ts'
+import { announce, ctl as ctlHere, startServing, tempDir, trackerUntil } from './process.case.ts'
 
 test('before bootstrap a replica is live but not ready, and names the members it waits for', async (t) => {
   const dir = tempDir(t)
@@ -20,15 +20,15 @@ test('before bootstrap a replica is live but not ready, and names the members it
   for (;;) {
     const { status, text } = await get('/readyz')
     assert.equal(status, 503)
-    if (/no answer from r1/.test(text)) break
+    if (/no response from r1/.test(text)) break
     assert.match(text, /reading the Raft log/)
   }
-  assert.match((await get(announce(7001))).text, /no answer from r1/)
+  assert.match((await get(announce(7001))).text, /no response from r1/)
   const status = await ctl('status', `--network-key-file=${key}`)
-  assert.match(status.text, /state +starting\nnot ready +.*no answer from r1/)
+  assert.match(status.text, /state +starting\nnot ready +.*no response from r1/)
   assert.match((await ctl('members', `--network-key-file=${key}`)).text, /Not a cluster member yet: .*r1/)
   const settings = await ctl('settings', `--network-key-file=${key}`)
-  assert.deepEqual([settings.code, /no answer from r1/.test(settings.text)], [75, true], settings.text)
+  assert.deepEqual([settings.code, /no response from r1/.test(settings.text)], [75, true], settings.text)
   // The second key in the file is accepted as well as the active one.
   const next = join(dir, 'next')
   writeFileSync(next, fresh, { mode: 0o600 })
@@ -44,7 +44,10 @@ test('a draining replica is not ready but keeps serving, and the drain can be un
   const { get, ctl, ended } = await startServing(t, tempDir(t))
   assert.equal((await get('/readyz')).status, 200)
   const { text } = await ctl('drain', '--for', '1ms')
-  assert.match(text, /only member, so leadership cannot be transferred; this replica fails readiness but keeps serving/)
+  assert.match(
+    text,
+    /only member, so leadership cannot be transferred; this replica fails readiness but keeps serving/,
+  )
   const ready = await get('/readyz')
   assert.deepEqual([ready.status, /draining/.test(ready.text)], [503, true])
   assert.match((await get(announce(7001))).text, /8:completei1e/)

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { networkKeyName } from '../../admin/keys/network-key.ts'
-import { announce, ctl, tempDir, get, LOCAL, type Skep, skep } from './process.case.ts'
+import { announce, ctl, get, LOCAL, type Skep, skep, tempDir } from './process.case.ts'
 
 type Member = { readonly name: string; readonly number: number; readonly connection: string }
 type Refused = {
@@ -17,7 +17,7 @@ type Refused = {
   readonly outgoing: boolean
 }
 type Status = {
-  readonly raft?: { readonly members: Member[]; readonly refusedDials: Refused[] }
+  readonly raft?: { readonly members: Member[]; readonly rejectedConnections: Refused[] }
   readonly warnings: readonly string[]
   readonly bootstrapPendingReason: string
 }
@@ -63,23 +63,30 @@ test('a replica joins through a peers file, and one with the wrong key is reject
 
   const outsider = start('r2', port + 20, [`--peers-file=${peers}`], 'wrong')
   const waits = await outsider.waitForLog(/^waiting: /)
-  const its = await until(waits.control, (s) => /different network key/.test(s.bootstrapPendingReason), 'wrong')
+  const its = await until(
+    waits.control,
+    (s) => /different network key/.test(s.bootstrapPendingReason),
+    'wrong',
+  )
   assert.match(
     its.bootstrapPendingReason,
     new RegExp(`"127.0.0.1:${port}": different network key. All replicas need the same --network-key-file`),
   )
-  const previousUmask = await until(control, (s) => s.raft!.refusedDials.length > 0 && s.raft!.members.length === 2)
-  const { from, name, key, outgoing } = previousUmask.raft!.refusedDials[0]!
+  const status = await until(
+    control,
+    (s) => s.raft!.rejectedConnections.length > 0 && s.raft!.members.length === 2,
+  )
+  const { from, name, key, outgoing } = status.raft!.rejectedConnections[0]!
   assert.deepEqual([from, name, key, outgoing], ['127.0.0.1', 'r2', networkKeyName(KEYS.wrong), false])
-  const warning = previousUmask.warnings.find((w) => /\(reported name r2\): wrong network key/.test(w))
+  const warning = status.warnings.find((w) => /\(reported name r2\): wrong network key/.test(w))
   assert.match(
     warning ?? '',
     new RegExp(`${networkKeyName(KEYS.wrong)}, expected ${networkKeyName(KEYS.right)}`),
   )
-  assert.ok(![...Object.values(KEYS)].some((secret) => JSON.stringify([previousUmask, its]).includes(secret)))
+  assert.ok(![...Object.values(KEYS)].some((secret) => JSON.stringify([status, its]).includes(secret)))
 
   // The cluster is unaffected: it keeps serving, and both members have the expected IDs.
-  assert.deepEqual(previousUmask.raft!.members.map((m) => [m.name, m.number]).sort(), [
+  assert.deepEqual(status.raft!.members.map((m) => [m.name, m.number]).sort(), [
     ['r0', 1],
     ['r1', 7],
   ])
@@ -109,7 +116,9 @@ test('members that all moved find each other through the peers file, and an inva
   const peers = join(dir, 'peers.json')
   writeFileSync(peers, `["127.0.0.1:${next}", "127.0.0.1:${next + 10}"]`)
   const after = [0, 1].map((i) => start(`r${i}`, next + 10 * i, [`--peers-file=${peers}`]))
-  const [{ control }] = await Promise.all(after.map((item) => item.waitForLog(/^answering$/)) as [Promise<never>])
+  const [{ control }] = await Promise.all(
+    after.map((item) => item.waitForLog(/^answering$/)) as [Promise<never>],
+  )
   const whole = await until(control, (s) =>
     s.raft!.members.every((m) => ['', 'connected'].includes(m.connection)),
   )

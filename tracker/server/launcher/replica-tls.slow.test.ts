@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { clusterCa, foreignCa, replicaPem } from '../../replica/transport/auth/certificates.case.ts'
-import { announce, ctl, tempDir, get, LOCAL, type Skep, skep } from './process.case.ts'
+import { announce, ctl, get, LOCAL, type Skep, skep, tempDir } from './process.case.ts'
 
 type Status = {
   readonly raft?: {
@@ -16,7 +16,7 @@ type Status = {
       readonly self?: boolean
       readonly connectionDetail: string
     }[]
-    readonly refusedDials: readonly {
+    readonly rejectedConnections: readonly {
       readonly reason: string
       readonly outgoing: boolean
       readonly name: string
@@ -79,7 +79,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
     a.control,
     (s) => s.raft!.members.filter((m) => m.connectionDetail === 'connected by certificate').length === 2,
   )
-  assert.deepEqual(raft!.refusedDials, [])
+  assert.deepEqual(raft!.rejectedConnections, [])
 
   // This certificate comes from a different CA.
   const by = tls('r3', replicaPem('r3', foreignCa))
@@ -87,9 +87,9 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   const waits = await outsider.waitForLog(/^waiting: /)
   const its = await until(waits.control, (s) => /is not in --replica-tls-ca/.test(s.bootstrapPendingReason))
   assert.match(its.bootstrapPendingReason, /the certificate for r0 is signed by a CA that is not in/)
-  const rejected = await until(a.control, (s) => s.raft!.refusedDials.length > 0)
+  const rejected = await until(a.control, (s) => s.raft!.rejectedConnections.length > 0)
   assert.match(
-    rejected.raft!.refusedDials[0]!.reason,
+    rejected.raft!.rejectedConnections[0]!.reason,
     /the certificate for r3 is signed by a CA that is not in --replica-tls-ca/,
   )
   assert.ok(

@@ -160,7 +160,7 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       pendingReason: status.pendingReason,
       removed: status.removed,
       transfers: status.transfers.map(transferMessageOf),
-      refusedDials: status.rejectedConnections.map(({ count, message, sinceMs, atMs, ...dial }) => ({
+      rejectedConnections: status.rejectedConnections.map(({ count, message, sinceMs, atMs, ...dial }) => ({
         ...dial,
         reason: message,
         count: BigInt(count),
@@ -218,7 +218,7 @@ const memberMessageOf = (member: MemberStatus): MessageInitShape<typeof MemberSc
   self: member.self,
   connection: member.connectionState,
   connectionDetail: member.connectionDetail,
-  diskFails: member.diskFailing,
+  diskFailing: member.diskFailing,
   version: member.version,
   controlAddress: member.controlAddress,
   replaces: BigInt(member.replaces),
@@ -227,7 +227,7 @@ const memberMessageOf = (member: MemberStatus): MessageInitShape<typeof MemberSc
   ...(member.diskBytes !== null && { diskBytes: BigInt(member.diskBytes) }),
   ...(member.match !== null && { matchIndex: BigInt(member.match) }),
   ...(member.lag !== null && { lag: BigInt(member.lag) }),
-  ...(member.msSinceContact !== null && { heardMsAgo: member.msSinceContact }),
+  ...(member.msSinceContact !== null && { lastContactMsAgo: member.msSinceContact }),
   ...(member.rttMs !== null && { roundTripMs: member.rttMs }),
 })
 

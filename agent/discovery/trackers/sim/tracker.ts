@@ -91,7 +91,10 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
   const tracker: FakeTracker = {
     udp: `udp://${urlHost}:${socket.address().port}/announce`,
     http: `http://${urlHost}:${(server.address() as AddressInfo).port}/announce`,
-    ...{ announces: [], datagrams: 0, onUdp: () => undefined, onHttp: () => false },
+    announces: [],
+    datagrams: 0,
+    onUdp: () => undefined,
+    onHttp: () => false,
     waitForAnnounce: (predicate) =>
       new Promise((resolve) => {
         const check = (): void => {
@@ -141,8 +144,13 @@ function udpResponse(
 }
 
 const fromUdpAnnounce = (request: AnnounceRequest, from: string): RecordedAnnounce => ({
-  ...{ infoHash: hex(request.infoHash), event: EVENTS[request.event] ?? '?', port: request.port, from },
-  ...{ left: Number(request.left), numwant: request.numWant, url: new TextDecoder().decode(request.urlData) },
+  infoHash: hex(request.infoHash),
+  event: EVENTS[request.event] ?? '?',
+  port: request.port,
+  from,
+  left: Number(request.left),
+  numwant: request.numWant,
+  url: new TextDecoder().decode(request.urlData),
   key: request.key.toString(16).toUpperCase().padStart(8, '0'),
 })
 
@@ -160,12 +168,13 @@ function fromHttpAnnounce(url: string, from: string): RecordedAnnounce {
       .map((param) => param.split('=') as [string, string]),
   )
   return {
-    ...{
-      infoHash: hexOf(params.get('info_hash')!),
-      event: params.get('event') ?? '',
-      port: Number(params.get('port')),
-    },
-    ...{ left: Number(params.get('left')), numwant: Number(params.get('numwant')), url, from },
+    infoHash: hexOf(params.get('info_hash')!),
+    event: params.get('event') ?? '',
+    port: Number(params.get('port')),
+    left: Number(params.get('left')),
+    numwant: Number(params.get('numwant')),
+    url,
+    from,
     key: params.get('key') ?? '',
   }
 }

@@ -2,6 +2,7 @@
 
 import { type JsonValue, toJson as messageToJson } from '@bufbuild/protobuf'
 import { showMilliseconds } from '@skep/cli/options/values.ts'
+import { counted, rounded, size } from '@skep/wire/format.ts'
 import {
   AllowPrivateIps,
   ChangeAccessResponseSchema,
@@ -19,7 +20,6 @@ import {
   StatusResponseSchema,
   TopResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { counted, rounded, size } from '@skep/wire/format.ts'
 import { memberEndpoints, type Ports, portsOf, tiersOf } from './endpoints.ts'
 
 const SCHEMAS = {
@@ -145,7 +145,7 @@ const describeMember = (m: Member, leader: bigint): string[] => [
   ...(m.id === leader ? ['leader'] : []),
   ...(m.self ? ['this replica'] : m.connection === '' ? [] : [m.connection]),
   ...(m.lag === undefined || m.self ? [] : [`${counted(m.lag, 'entry', 'entries')} behind`]),
-  ...(m.diskFails ? ['disk writes failing'] : []),
+  ...(m.diskFailing ? ['disk writes failing'] : []),
 ]
 
 const HEADER = [
@@ -159,7 +159,11 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
   const isLeader = members.some((m) => m.self && m.id === leaderId)
   // Followers have no direct contact with each other.
   const lastContact = (m: Member): string =>
-    m.heardMsAgo === undefined ? (isLeader ? 'never' : '-') : `${(m.heardMsAgo / 1000).toFixed(1)} s ago`
+    m.lastContactMsAgo === undefined
+      ? isLeader
+        ? 'never'
+        : '-'
+      : `${(m.lastContactMsAgo / 1000).toFixed(1)} s ago`
   const rows = [...members]
     .sort((a, b) => a.number - b.number || a.name.localeCompare(b.name, 'en', { numeric: true }))
     .map((m) => [
@@ -169,7 +173,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
       m.address || '-',
       m.lag === undefined || !isLeader ? '-' : number(m.lag),
       m.self ? '-' : lastContact(m),
-      `${m.self ? '-' : m.connection}${m.diskFails ? ', disk failing' : ''}${m.draining ? ', draining' : ''}`,
+      `${m.self ? '-' : m.connection}${m.diskFailing ? ', disk failing' : ''}${m.draining ? ', draining' : ''}`,
       m.diskBytes === undefined ? '-' : size(m.diskBytes),
       m.version || '-',
       String(m.id),

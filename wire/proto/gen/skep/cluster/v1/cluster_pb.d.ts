@@ -287,9 +287,9 @@ export declare type Raft = Message<"skep.cluster.v1.Raft"> & {
   /**
    * Recently rejected connections between replicas, oldest first.
    *
-   * @generated from field: repeated skep.cluster.v1.RefusedDial refused_dials = 14;
+   * @generated from field: repeated skep.cluster.v1.RejectedConnection rejected_connections = 14;
    */
-  refusedDials: RefusedDial[];
+  rejectedConnections: RejectedConnection[];
 
   /**
    * The replica responds to a change before it is committed (relaxed consistency).
@@ -392,9 +392,9 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
   /**
    * Time since the last message from this member. Absent if none has arrived.
    *
-   * @generated from field: optional double heard_ms_ago = 8;
+   * @generated from field: optional double last_contact_ms_ago = 8;
    */
-  heardMsAgo?: number | undefined;
+  lastContactMsAgo?: number | undefined;
 
   /**
    * State of the connection to this member: connected, connecting, dialing, refused or cut. Empty for the
@@ -419,9 +419,9 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
   /**
    * Writes to the member's disk fail, so it cannot store log entries.
    *
-   * @generated from field: bool disk_fails = 12;
+   * @generated from field: bool disk_failing = 12;
    */
-  diskFails: boolean;
+  diskFailing: boolean;
 
   /**
    * These fields come from the member's status report, which is about a second old. They are absent or empty
@@ -541,9 +541,9 @@ export declare const TransferSchema: GenMessage<Transfer>;
 /**
  * A connection between replicas that either side has rejected.
  *
- * @generated from message skep.cluster.v1.RefusedDial
+ * @generated from message skep.cluster.v1.RejectedConnection
  */
-export declare type RefusedDial = Message<"skep.cluster.v1.RefusedDial"> & {
+export declare type RejectedConnection = Message<"skep.cluster.v1.RejectedConnection"> & {
   /**
    * The remote address.
    *
@@ -599,10 +599,10 @@ export declare type RefusedDial = Message<"skep.cluster.v1.RefusedDial"> & {
 };
 
 /**
- * Describes the message skep.cluster.v1.RefusedDial.
- * Use `create(RefusedDialSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.RejectedConnection.
+ * Use `create(RejectedConnectionSchema)` to create a new message.
  */
-export declare const RefusedDialSchema: GenMessage<RefusedDial>;
+export declare const RejectedConnectionSchema: GenMessage<RejectedConnection>;
 
 /**
  * Size and capacity of the swarm table.
@@ -970,9 +970,9 @@ export declare type GetAccessResponse = Message<"skep.cluster.v1.GetAccessRespon
    * length followed by an IPv6 address. IPv4 networks are mapped into ::ffff:0:0/96, so their prefix lengths
    * are 97 to 128.
    *
-   * @generated from field: repeated bytes info_hashes = 3;
+   * @generated from field: repeated bytes entries = 3;
    */
-  infoHashes: Uint8Array[];
+  entries: Uint8Array[];
 };
 
 /**
@@ -998,9 +998,9 @@ export declare type ChangeAccessRequest = Message<"skep.cluster.v1.ChangeAccessR
   /**
    * Entries in the format of GetAccessResponse.
    *
-   * @generated from field: repeated bytes info_hashes = 3;
+   * @generated from field: repeated bytes entries = 3;
    */
-  infoHashes: Uint8Array[];
+  entries: Uint8Array[];
 
   /**
    * If set, the change is rejected unless the list has this revision.
