@@ -95,42 +95,7 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
       cleanups.push(await watchFolder({ folder: config.watchDir, add, log: options.log }))
     }
 
-    const folder = config.publishDir === null ? null : await openPublishDir(config.publishDir, config)
-    const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
-    const freeSpace = new FreeSpaceMonitor(downloadDir)
-    await freeSpace.refresh()
-    const stopping = new AbortController()
-    let publishing = Promise.resolve()
-    cleanups.push(() => {
-      stopping.abort(agentStoppingError())
-      return publishing
-    })
-    const commands = new CommandHandler({
-      freeSpace,
-      signal: stopping.signal,
-      context: shared,
-      session,
-      allowedPaths,
-      downloadDir,
-      name: config.name ?? 'agent',
-      version: options.version,
-      services: context.services ?? [],
-      hasCluster: (context.cluster ?? null) !== null,
-      addressPolicy: (url) => newAddressPolicy([url]),
-    })
-    if (folder !== null)
-      publishing = publishFolder({
-        folder,
-        log: options.log,
-        signal: stopping.signal,
-        torrents: () =>
-          Array.from(session.entries.values(), ({ record, files }) => ({
-            ...record,
-            names: files?.paths ?? record.names,
-          })),
-        publish: (origin, hybridHash) => commands.publishFromDir(origin, hybridHash),
-        remove: async (infoHash) => void (await session.remove(session.find([infoHash]), false)),
-      })
+    const commands = await openCommandHandler(context, shared, session, boundary)
     const control = await openControl(context, {
       agent: commands,
       totals: () => shared.peers.totals(),
@@ -147,6 +112,54 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
     await stop()
     throw error
   }
+}
+
+/** Creates the handler of control commands, and starts publishing `--publish-dir` through it. */
+async function openCommandHandler(
+  context: StartupContext,
+  shared: Awaited<ReturnType<typeof openSharedServices>>,
+  session: Session,
+  boundary: Boundary,
+): Promise<CommandHandler> {
+  const { config, cleanups } = context
+  const downloadDir = resolve(config.downloadDir)
+  const folder = config.publishDir === null ? null : await openPublishDir(config.publishDir, config)
+  const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
+  const freeSpace = new FreeSpaceMonitor(downloadDir)
+  await freeSpace.refresh()
+  const stopping = new AbortController()
+  let publishing = Promise.resolve()
+  cleanups.push(() => {
+    stopping.abort(agentStoppingError())
+    return publishing
+  })
+  const commands = new CommandHandler({
+    freeSpace,
+    signal: stopping.signal,
+    context: shared,
+    session,
+    allowedPaths,
+    downloadDir,
+    name: config.name ?? 'agent',
+    version: context.version,
+    services: context.services ?? [],
+    hasCluster: (context.cluster ?? null) !== null,
+    addressPolicy: (url) => newAddressPolicy([url]),
+  })
+  if (folder !== null)
+    publishing = publishFolder({
+      folder,
+      log: context.log,
+      signal: stopping.signal,
+      torrents: () =>
+        Array.from(session.entries.values(), ({ record, files }) => ({
+          ...record,
+          names: files?.paths ?? record.names,
+        })),
+      publish: (origin, hybridHash) => commands.publishFromDir(origin, hybridHash),
+      remove: async (infoHash) => void (await session.remove(session.find([infoHash]), false)),
+    })
+  return commands
 }
 
 const allowedDirectories = ({ downloadDir, shareDirs, publishDir }: AgentConfig): string[] => [
