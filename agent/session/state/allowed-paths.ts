@@ -82,7 +82,7 @@ async function realPath(path: string): Promise<string> {
     const parent = dirname(path)
     if (code !== 'ENOENT' || parent === path) throw new CommandError('impossible', message)
     // A dangling link could lead outside once its target is created.
-    if ((await lstat(path).catch(() => null)) !== null)
+    if ((await lstat(path).catch(() => null))?.isSymbolicLink())
       throw new CommandError('forbidden', `${path} is a broken symbolic link`)
     return join(await realPath(parent), basename(path))
   }

@@ -9,6 +9,8 @@ type UserFile = {
   readonly partial: boolean
   /** At least one of them holds the data. There are several if a move left more than one candidate. */
   paths: string[]
+  /** The `identity` of the file at each of `paths`, as of the last check. */
+  identities: string[]
 }
 
 /** Returns whether `found` has every byte of `data` that is not zero. */
@@ -33,6 +35,9 @@ function inode(path: string): string {
   const stats = lstat(path)
   return `${stats?.dev}:${stats?.ino}`
 }
+
+/** Tells a file from a later one at its path, even if that one reuses the inode. */
+const identity = (path: string): string => `${inode(path)}:${lstat(path)?.birthtimeMs}`
 
 /** Every path is absolute and has no symlinks in its directories. */
 export class UserFiles {
@@ -135,18 +140,22 @@ export class UserFiles {
     const taken = new Set(this.files.flatMap(({ paths }) => (paths.length === 1 ? paths : [])))
     for (const [i, file] of this.files.entries()) {
       // One of several candidates can be the real file, so a move of any of them is followed.
-      if (before[i]!.some((path) => !file.paths.includes(path) && movable(path)))
+      // After a move, another torrent may have downloaded the same bytes to the old path.
+      const hasLeft = (path: string, j: number): boolean =>
+        !file.paths.includes(path) || identity(path) !== file.identities[j]
+      if (before[i]!.some((path, j) => hasLeft(path, j) && movable(path)))
         file.paths = this.scan().filter(
           (path) => (!taken.has(path) || file.paths.includes(path)) && holds(file, read(path)),
         )
       if (file.paths.length === 0)
         throw new Error(`the user's file ${before[i]} is ${lstat(before[i]![0]!) ? 'changed' : 'lost'}`)
+      file.identities = file.paths.map(identity)
     }
   }
 
   private track(path: string, data: Buffer, partial: boolean): void {
     if (data.length === 0) return
-    const file = { data, partial, paths: [path] }
+    const file = { data, partial, paths: [path], identities: [identity(path)] }
     this.files.push(file)
     this.history.push(file)
   }
