@@ -223,7 +223,7 @@ export class Swarm {
   private evaluate(seconds: number | null): Outcome {
     const { agents, copies, crashes, world } = this
     const sum = (measure: (member: Member) => number): number =>
-      agents.reduce((all, one) => all + measure(one), 0)
+      agents.reduce((total, member) => total + measure(member), 0)
     const wasted = sum(({ torrent }) => torrent.wastedBytes) / sum(({ torrent }) => torrent.downBytes)
     const sent = agents
       .map(({ torrent }) => torrent.upBytes / world.contents.lengthBytes)
