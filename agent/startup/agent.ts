@@ -117,7 +117,7 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
 /** Creates the handler of control commands, and starts publishing `--publish-dir` through it. */
 async function openCommandHandler(
   context: StartupContext,
-  shared: Awaited<ReturnType<typeof openSharedServices>>,
+  shared: SessionContext,
   session: Session,
   boundary: Boundary,
 ): Promise<CommandHandler> {

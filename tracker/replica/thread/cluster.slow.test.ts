@@ -16,7 +16,7 @@ import { applied, type TestReplica, withGroup } from './group.case.ts'
 
 test('three replicas bootstrap a cluster, each serves its own clients, and leadership transfers on request', () =>
   withGroup(4, async (group, dir) => {
-    const all = await Promise.all([0, 1, 2].map((i) => group.incarnation(i, 3)))
+    const all = await Promise.all([0, 1, 2].map((i) => group.start(i, 3)))
     await Promise.all(all.map((one) => one.handle.serving))
     for (let round = 0; round < 10; round++)
       await Promise.all(all.map((one, i) => applied(one, 7, (i * 10 + round) * 20, 20)))
@@ -37,7 +37,7 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
     assert.ok(events.some((e) => e.kind === 'elected'))
 
     // A fourth replica joins and catches up.
-    const late = await group.incarnation(3, 0, { join: [`127.0.0.1:${group.ports[0]}`], initialMembers: [] })
+    const late = await group.start(3, 0, { join: [`127.0.0.1:${group.ports[0]}`], initialMembers: [] })
     await late.handle.serving
     await applied(late, 9, 0, 20)
     assert.equal(seeders(late.handle, 7), 600)
@@ -56,7 +56,7 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
 test('a partitioned leader loses its lease, the others continue, and its pending changes commit after healing', () =>
   withGroup(3, async (group) => {
     const quick = { keepaliveMs: 100 }
-    const all = await Promise.all([0, 1, 2].map((i) => group.incarnation(i, 3, quick)))
+    const all = await Promise.all([0, 1, 2].map((i) => group.start(i, 3, quick)))
     await Promise.all(all.map((one) => one.handle.serving))
     await Promise.all(all.map((one, i) => applied(one, 7, i * 20, 20)))
     const statuses = await Promise.all(all.map((one) => one.handle.status()))
@@ -83,7 +83,7 @@ test('a partitioned leader loses its lease, the others continue, and its pending
 test('a drained leader transfers leadership and keeps serving; status reports, backup and removal work', () =>
   withGroup(3, async (group) => {
     const all = await Promise.all(
-      [0, 1, 2].map((i) => group.incarnation(i, 3, { preferHighest: true, keepaliveMs: 100 })),
+      [0, 1, 2].map((i) => group.start(i, 3, { preferHighest: true, keepaliveMs: 100 })),
     )
     await Promise.all(all.map((one) => one.handle.serving))
     await Promise.all(all.map((one, i) => applied(one, 7, i * 20, 20)))

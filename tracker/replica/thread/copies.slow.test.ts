@@ -17,7 +17,7 @@ const TIMEOUT = { timeout: 120_000 }
 const all = [0, 1, 2]
 
 const startAll = async (group: Group): Promise<TestReplica[]> => {
-  const some = await Promise.all(all.map((i) => group.incarnation(i, 3, TIMES)))
+  const some = await Promise.all(all.map((i) => group.start(i, 3, TIMES)))
   await Promise.all(some.map((one) => one.handle.serving))
   return some
 }
@@ -72,7 +72,7 @@ for (const moved of [false, true])
         const folder = join(dir, victim.name)
         await victim.handle.stop({ purge: false })
         await cp(folder, join(dir, 'older'), { recursive: true, preserveTimestamps: true })
-        const again = await group.incarnation(i, 3, TIMES)
+        const again = await group.start(i, 3, TIMES)
         await again.handle.serving
         for (let round = 0; round < 5; round++)
           await Promise.all([again, ...others].map((one, n) => applied(one, 8, (round * 3 + n) * 20, 20)))
@@ -84,13 +84,15 @@ for (const moved of [false, true])
         }
         await rm(folder, { recursive: true })
         await cp(join(dir, 'older'), folder, { recursive: true, preserveTimestamps: true })
-        await assertRejected(() => group.incarnation(i, 3, TIMES), /an outdated copy of its data directory/)
+        await assertRejected(() => group.start(i, 3, TIMES), /an outdated copy of its data directory/)
         await Promise.all(others.map((one, n) => applied(one, 9, n * 20, 20)))
         for (const one of others) assert.equal(seeders(one.handle, 8), 300)
         const rejections = await Promise.all(
           others.map(async (one) => (await one.handle.status()).lastIncarnationRejection),
         )
-        assert.ok(rejections.some((message) => /"r\d" \(member \d+\) is running from an outdated copy/.test(message)))
+        assert.ok(
+          rejections.some((message) => /"r\d" \(member \d+\) is running from an outdated copy/.test(message)),
+        )
         await Promise.all(others.map((one) => one.handle.stop({ purge: false })))
       }),
   )
@@ -101,7 +103,7 @@ test('a stale data directory is still rejected after a full cluster restart', TI
     await Promise.all(some.map((one, i) => applied(one, 7, i * 20, 20)))
     await some[2]!.handle.stop({ purge: false })
     await cp(join(dir, 'r2'), join(dir, 'older'), { recursive: true, preserveTimestamps: true })
-    const again = await group.incarnation(2, 3, TIMES)
+    const again = await group.start(2, 3, TIMES)
     await again.handle.serving
     const now = [some[0]!, some[1]!, again]
     await Promise.all([some[0]!, some[1]!].map((one) => waitForIncarnation(one, again)))
@@ -110,8 +112,8 @@ test('a stale data directory is still rejected after a full cluster restart', TI
     await rm(join(dir, 'r2'), { recursive: true })
     await cp(join(dir, 'older'), join(dir, 'r2'), { recursive: true, preserveTimestamps: true })
     const [others] = await Promise.all([
-      Promise.all([0, 1].map((i) => group.incarnation(i, 3, TIMES))),
-      assertRejected(() => group.incarnation(2, 3, TIMES), /an outdated copy of its data directory/),
+      Promise.all([0, 1].map((i) => group.start(i, 3, TIMES))),
+      assertRejected(() => group.start(2, 3, TIMES), /an outdated copy of its data directory/),
     ])
     await Promise.all(others.map((one) => one.handle.serving))
     for (const one of others) assert.equal(seeders(one.handle, 8), 60)
@@ -130,7 +132,7 @@ for (const who of ['follower', 'leader'] as const)
       const copy = join(dir, 'copy')
       await cp(join(dir, original.name), copy, { recursive: true, preserveTimestamps: true })
       const endpoint = { ...TIMES, address: `127.0.0.1:${group.ports[3]}`, replicaPort: group.ports[3]! }
-      await assertRejected(() => group.incarnation(i, 3, endpoint, copy), /twice|an outdated copy/)
+      await assertRejected(() => group.start(i, 3, endpoint, copy), /twice|an outdated copy/)
       await Promise.all(some.map((one, n) => applied(one, 8, n * 20, 20)))
       for (const one of some) assert.equal(seeders(one.handle, 7), 60)
       assert.ok((await original.handle.status()).serving)

@@ -30,7 +30,7 @@ export class Group {
   abandon(): void {
     for (const handle of this.handles) void handle.stop({ purge: false }).catch(() => {})
   }
-  async incarnation(
+  async start(
     i: number,
     voters: number,
     change: Partial<NonNullable<ReplicaOptions['cluster']>> = {},
