@@ -141,7 +141,7 @@ each('a sender can abort a stream, and streams to unknown or disconnected member
     await out.write(new Uint8Array(10))
     out.abort()
     await assert.rejects(out.end(), StreamFailed)
-    await b!.until(() => b!.events.some((e) => e.endsWith('aborted')))
+    await b!.until(() => b!.events.some((e) => e.includes('the stream was aborted')))
     assert.throws(() => a!.transport.openStream(0, 9, new Uint8Array(0), 1), StreamFailed)
     await b!.transport.close()
     await a!.until(() => a!.events.includes('down 2 bulk'))

@@ -48,7 +48,7 @@ test('the printed replay command reproduces the run', () => {
     'kill,jumpClock',
   ]
   const run = runOf(readOptions(args, 0)!, 7)
-  const typed = replay(run).split(' ').slice(4)
+  const typed = replay(run).split(' ').slice(5)
   assert.deepEqual(runOf(readOptions(typed, 0)!, 7), run)
 })
 

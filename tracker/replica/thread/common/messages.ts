@@ -120,6 +120,7 @@ export type MemberStatus = {
   readonly msSinceContact: number | null
   /** True if the member reports that its disk writes fail. */
   readonly diskFailing: boolean
+  /** The highest cluster version that the member supports, or 0 if it is unknown. */
   readonly clusterVersion: number
   /** The member's incarnation that this replica accepts as current, or 0 if none is recorded. */
   readonly incarnation: number
@@ -163,8 +164,8 @@ export type ReplicaStatus = {
   readonly leader: number
   readonly members: readonly MemberStatus[]
   /**
-   * The cluster version (see swarm/table/cluster-version.ts). `versionUpgrade` is the version to upgrade to now, or 0 with an optional
-   * reason.
+   * The cluster version (see swarm/table/cluster-version.ts). `versionUpgrade` is the version to upgrade to
+   * now, or 0 with an optional reason.
    */
   readonly clusterVersion: number
   readonly versionUpgrade: VersionUpgrade
@@ -219,8 +220,8 @@ export type ReplicaStatus = {
   readonly syncs: number
   readonly syncMs: Histogram
   /**
-   * Number of committed batches that contained changes. `commitLatencySumMs` sums the latency of each one's oldest
-   * change.
+   * Number of committed batches that contained changes. `commitLatencySumMs` sums the latency of each one's
+   * oldest change.
    */
   readonly committedBatches: number
   readonly commitLatencySumMs: number
