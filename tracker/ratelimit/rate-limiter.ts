@@ -1,14 +1,14 @@
 // Adaptive rate limiter. Under overload it rejects the addresses, networks and torrents with the most recent
 // requests. Without overload, only the caps on peers per address apply.
 //
-// Each sender has a "level": a decaying count of its requests (decaying-counters.ts). The limiter keeps a histogram of
-// recent demand by level. When demand exceeds capacity, it finds the highest level up to which demand still
-// fits and sets the allowed level to half of that. Light users are therefore unaffected by any number of
-// heavy ones, and a flood is rejected for as long as it lasts. The caller supplies the time and the hash
-// seed.
+// Each sender has a "level": a decaying count of its requests (decaying-counters.ts). The limiter keeps a
+// histogram of recent demand by level. When demand exceeds capacity, it finds the highest level up to which
+// demand still fits and sets the allowed level to half of that. Light users are therefore unaffected by any
+// number of heavy ones, and a flood is rejected for as long as it lasts. The caller supplies the time and the
+// hash seed.
 
 import { addressClass4, addressClass6, PUBLIC } from '../swarm/table/address.ts'
-import { EPOCH_MS, DecayingCounters } from './decaying-counters.ts'
+import { DecayingCounters, EPOCH_MS } from './decaying-counters.ts'
 import { SenderCounters } from './senders.ts'
 
 /** Maximum announce interval, in seconds, for a client whose announce was rate-limited and not stored. */
@@ -91,8 +91,8 @@ export class RateLimiter {
   /** Total cost admitted since the last recalculation. */
   private admittedCost = 0
   /**
-   * Histogram of recently requested cost by sender level. `demandWeight` is the decayed number of intervals that it
-   * covers.
+   * Histogram of recently requested cost by sender level. `demandWeight` is the decayed number of intervals
+   * that it covers.
    */
   private readonly demand = new Float64Array(BUCKETS)
   private demandWeight = 0
@@ -135,7 +135,10 @@ export class RateLimiter {
     const demandWeight = Math.min(elapsedMs, IDLE_MS) / LIMIT_UPDATE_MS
     if (waiting <= MAX_BACKLOG) this.capacity = Math.min(this.maxCapacity, this.capacity * CAPACITY_GROWTH)
     else if (this.admittedCost > 0)
-      this.capacity = Math.min(this.maxCapacity, Math.max(MIN_ALLOWANCE, this.admittedCost / demandWeight / 2))
+      this.capacity = Math.min(
+        this.maxCapacity,
+        Math.max(MIN_ALLOWANCE, this.admittedCost / demandWeight / 2),
+      )
     this.admittedCost = 0
     this.ageDemand(nowMs)
     this.demandWeight += demandWeight
@@ -189,7 +192,8 @@ export class RateLimiter {
   admit(a0: number, a1: number, v6: boolean, torrent: number, cost: number): boolean {
     const addressKey = v6 ? this.senders.mix(a0, a1) : a0
     const sender = this.senders.charge(a0, a1, v6, cost)
-    const bursts = this.bursts.charge(addressKey, cost) > BURST && this.updatedMs - this.overloadStartMs < ONSET_MS
+    const bursts =
+      this.bursts.charge(addressKey, cost) > BURST && this.updatedMs - this.overloadStartMs < ONSET_MS
     const swarm = torrent === 0 ? 0 : this.torrents.charge(torrent, cost)
     if (torrent !== 0 && this.exceedsPeerCaps(addressKey, torrent, a0, v6)) {
       this.rejectedCount++

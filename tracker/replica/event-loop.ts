@@ -15,7 +15,10 @@ const MAX_RETRY_MS = 5000
 const STALL_NOTIFY_MS = 50
 
 export type EventLoopOptions = {
-  readonly member: Pick<Member<never>, 'runOnce' | 'finish' | 'writing' | 'onDiskStalled' | 'onDiskRecovered' | 'replica'>
+  readonly member: Pick<
+    Member<never>,
+    'runOnce' | 'finish' | 'writing' | 'onDiskStalled' | 'onDiskRecovered' | 'replica'
+  >
   readonly log: LogStore
   now(): number
   /** Called before each iteration, for work outside Raft. */
@@ -34,8 +37,8 @@ export type EventLoopOptions = {
 export type EventLoopStats = { readonly syncMs: ReturnType<typeof histogram>; failedWrites: number }
 
 /**
- * Runs the loop until `shouldExit` returns true, updating the statistics in `loopStats`. Throws any error other than
- * a failed log write.
+ * Runs the loop until `shouldExit` returns true, updating the statistics in `loopStats`. Throws any error
+ * other than a failed log write.
  */
 export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStats): Promise<void> => {
   const { member } = s
@@ -59,7 +62,11 @@ export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStat
 }
 
 /** Awaits the current write, recovering the log if it fails. Returns false if the loop was stopped first. */
-const awaitWrite = async (s: EventLoopOptions, startMs: number, loopStats: EventLoopStats): Promise<boolean> => {
+const awaitWrite = async (
+  s: EventLoopOptions,
+  startMs: number,
+  loopStats: EventLoopStats,
+): Promise<boolean> => {
   try {
     await s.member.writing
     observe(loopStats.syncMs, s.now() - startMs)

@@ -1,6 +1,7 @@
 // One member of a Raft group. Combines the Raft loop with elections, batch forwarding and leases. It has no
-// sockets, timers, clock or randomness: callers drive it with `runOnce` and `receive` and pass in the time, so
-// the simulator runs exactly this code. The state machine and membership decisions are supplied from outside.
+// sockets, timers, clock or randomness: callers drive it with `runOnce` and `receive` and pass in the time,
+// so the simulator runs exactly this code. The state machine and membership decisions are supplied from
+// outside.
 
 import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
@@ -193,7 +194,8 @@ export class Member<T> {
   }
 
   /**
-   * Returns true if new changes would have to wait anyway, for a message from another member or until `nextDueMs`.
+   * Returns true if new changes would have to wait anyway, for a message from another member or until
+   * `nextDueMs`.
    */
   isWaitingForRound(nowMs: number): boolean {
     return this.replica.isLeader ? nowMs < this.batcher.roundEndsMs : this.forwarder.isWaitingForRound

@@ -42,8 +42,8 @@ export class Peers {
   }
 
   /**
-   * Returns true if a member does not support cluster version `clusterVersion`. It would derive a different table from
-   * the same log, so no messages are exchanged with it until it is upgraded.
+   * Returns true if a member does not support cluster version `clusterVersion`. It would derive a different
+   * table from the same log, so no messages are exchanged with it until it is upgraded.
    */
   isTooOld(id: number, clusterVersion: number): boolean {
     const supported = this.maxClusterVersionOf(id)

@@ -1,4 +1,5 @@
-// Replicas store these JSON documents or send them to each other. Their keys must stay those of release 0.4.0.
+// Replicas store these JSON documents or send them to each other. Their keys must stay those of release
+// 0.4.0.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -1,9 +1,9 @@
 // Online restores in a simulated cluster: an earlier copy of a leader's table replaces the current one,
-// through the real log and table. admin/control/restore.ts does this in production. A failed proposal aborts the
-// restore. Each record is sent as its own chunk, so that a restore has many.
+// through the real log and table. admin/control/restore.ts does this in production. A failed proposal aborts
+// the restore. Each record is sent as its own chunk, so that a restore has many.
 
-import type { Member } from '../replica/member.ts'
 import type { Directory } from '../replica/directory/directory.ts'
+import type { Member } from '../replica/member.ts'
 import { replaceEntry, restoreChunkEntry } from '../swarm/entries/entry.ts'
 import { RESTORE_MIN_VERSION } from '../swarm/snapshot/replace.ts'
 import { recordWords, restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'

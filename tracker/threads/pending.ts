@@ -85,7 +85,9 @@ export class PendingChanges<P extends PendingCommit> {
     return false
   }
 
-  /** Passes each available outcome to `settle`, which calls `release` for the changes that it has finished. */
+  /**
+   * Passes each available outcome to `settle`, which calls `release` for the changes that it has finished.
+   */
   drain(settle: (sequence: number, outcome: number) => void): void {
     const { outcomes, changes } = this
     while (outcomes.next()) {

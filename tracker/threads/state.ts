@@ -67,8 +67,8 @@ export class Control {
   }
 
   /**
-   * Returns true if the response to a committed change may be sent now. Unlike `canServeReads`, this also holds
-   * while stopping.
+   * Returns true if the response to a committed change may be sent now. Unlike `canServeReads`, this also
+   * holds while stopping.
    */
   canSendCommitted(nowMs: number): boolean {
     const state = Atomics.load(this.words, STATE)

@@ -24,8 +24,8 @@ export interface Feed<T> {
   next(number: number, nowMs: number): FeedBatch<T> | null
   /**
    * Reports an outcome that the state machine did not report itself. `applied` means that a snapshot
-   * contained the batch. After `unknown` the batch may still be resolved, by another `reportOutcome` or by the state
-   * machine, and the front ends must not be notified twice.
+   * contained the batch. After `unknown` the batch may still be resolved, by another `reportOutcome` or by
+   * the state machine, and the front ends must not be notified twice.
    */
   reportOutcome(content: T, outcome: 'applied' | 'refused' | 'unknown'): void
   /** Rejects all waiting changes because nothing can be stored. Returns their number. */

@@ -1,7 +1,8 @@
 // Tracks advertised addresses that differ from the directory. A replica that restarts at a new address
-// advertises it when it connects, its peers pass it on, and the leader updates the directory (see tracker/replica/membership/plan.ts).
-// Until then both addresses are dialed. Each address belongs to one incarnation and is trusted once the
-// leader confirms that incarnation (see tracker/replica/directory/incarnations.ts), because it might come from a copy.
+// advertises it when it connects, its peers pass it on, and the leader updates the directory (see
+// tracker/replica/membership/plan.ts). Until then both addresses are dialed. Each address belongs to one
+// incarnation and is trusted once the leader confirms that incarnation (see
+// tracker/replica/directory/incarnations.ts), because it might come from a copy.
 
 import { addressOf, type Directory, MAX_MEMBERS } from './directory.ts'
 
@@ -51,7 +52,8 @@ export class AdvertisedAddresses {
 
   /** Sorts by incarnation state, the current one first, then by descending incarnation. */
   private sortByState(incarnations: readonly AdvertisedAddress[]): AdvertisedAddress[] {
-    const rank = (w: AdvertisedAddress): number => ['superseded', 'unconfirmed', 'current'].indexOf(this.stateOf(w))
+    const rank = (w: AdvertisedAddress): number =>
+      ['superseded', 'unconfirmed', 'current'].indexOf(this.stateOf(w))
     return incarnations.toSorted((a, b) => rank(b) - rank(a) || b.incarnation - a.incarnation)
   }
 
@@ -65,8 +67,8 @@ export class AdvertisedAddresses {
   }
 
   /**
-   * Returns the extra addresses to dial. Unlike `changed`, it includes unconfirmed incarnations that connected
-   * directly.
+   * Returns the extra addresses to dial. Unlike `changed`, it includes unconfirmed incarnations that
+   * connected directly.
    */
   toDial(directory: Directory, leader: number): AdvertisedAddress[] {
     return this.differingAddresses(directory, leader, true)

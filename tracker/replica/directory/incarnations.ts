@@ -284,7 +284,10 @@ export class IncarnationRegistry {
     await log.setIncarnations(this.encode(), saveUrgency === 'now').catch(() => {})
   }
 
-  /** Encodes the registry for storage: a little-endian CRC-32 of the rest, then JSON. The key `verdict` holds the reason for a permanent rejection. */
+  /**
+   * Encodes the registry for storage: a little-endian CRC-32 of the rest, then JSON. The key `verdict` holds
+   * the reason for a permanent rejection.
+   */
   encode(): Uint8Array {
     const stored = { v: 1, verdict: this.rejectionReason, known: [...this.known.values()] }
     const text = Buffer.from(JSON.stringify(stored))

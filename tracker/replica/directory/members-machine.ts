@@ -6,16 +6,16 @@
 
 import { crc32 } from 'node:zlib'
 import type { ConfState, Entry } from '@skep/raft'
-import type { StateMachine, MachineSnapshot } from '../ready-loop/state-machine.ts'
+import type { MachineSnapshot, StateMachine } from '../ready-loop/state-machine.ts'
 import { applyConfiguration, type Directory } from './directory.ts'
 
 const MAGIC = 0x444d4b53 // "SKMD"
 const HEADER_BYTES = 8
 
 /**
- * A state machine with the member directory. Call `onConfigurationChange` from `EntrySource.onConfigurationChange`. The constructor's
- * callback runs when a member is removed, at the same entry on every replica, so that the machine can free
- * that member's state.
+ * A state machine with the member directory. Call `onConfigurationChange` from
+ * `EntrySource.onConfigurationChange`. The constructor's callback runs when a member is removed, at the same
+ * entry on every replica, so that the machine can free that member's state.
  */
 export class MembersMachine implements StateMachine {
   private readonly machine: StateMachine
@@ -106,6 +106,8 @@ export const decodeDirectory = (chunk: Uint8Array): Directory | null => {
     throw new Error('the member directory in the snapshot has an invalid checksum')
   const value = JSON.parse(text.toString()) as Directory & { version: number }
   if (value.version !== 1)
-    throw new Error(`the member directory has format version ${value.version}, which only a newer version of Skep can read`)
+    throw new Error(
+      `the member directory has format version ${value.version}, which only a newer version of Skep can read`,
+    )
   return { members: value.members, removed: value.removed }
 }

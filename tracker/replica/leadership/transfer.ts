@@ -59,8 +59,8 @@ export class LeadershipTransfer {
 }
 
 /**
- * Returns the most preferred voter that is active, passes `eligible` and is at most `lag` entries behind. Returns
- * 0 if there is none.
+ * Returns the most preferred voter that is active, passes `eligible` and is at most `lag` entries behind.
+ * Returns 0 if there is none.
  */
 export const successor = (
   self: number,
@@ -72,7 +72,8 @@ export const successor = (
 ): number => {
   let best = 0
   for (const p of progress) {
-    if (p.id === self || p.isLearner || !p.recentActive || p.match + lag < lastIndex || !eligible(p.id)) continue
+    if (p.id === self || p.isLearner || !p.recentActive || p.match + lag < lastIndex || !eligible(p.id))
+      continue
     if (best === 0 || preference(p.id) > preference(best)) best = p.id
   }
   return best

@@ -6,7 +6,7 @@ import { crc32 } from 'node:zlib'
 import type { KeyValue, LogDisk } from './disk.ts'
 import type { SnapshotRecord } from './log.ts'
 import { LogDamaged } from './log.ts'
-import type { Mark, Meta, LogPosition } from './record.ts'
+import type { LogPosition, Mark, Meta } from './record.ts'
 import {
   decodeMark,
   decodeMeta,
@@ -60,7 +60,8 @@ export const checkLog = async (
   const metaBytes = get(store, metaKey(group), damaged)
   if (metaBytes === undefined) {
     const left = await checkEntries(store, group, EMPTY_META, damaged, true)
-    if (mark !== null || left.length > 0) throw damaged('the metadata record is missing from the key-value store')
+    if (mark !== null || left.length > 0)
+      throw damaged('the metadata record is missing from the key-value store')
     return { meta: EMPTY_META, mark: null, snapshot: null, identity: null, incarnations: null, sizes: [] }
   }
   const meta = decodeMeta(metaBytes)
@@ -121,7 +122,9 @@ const checkAgainstMark = (meta: Meta, mark: Mark, damaged: Damaged): void => {
     )
 }
 
-/** Verifies all entries and returns their sizes. With `stopAtFirst`, returns as soon as one entry is found. */
+/**
+ * Verifies all entries and returns their sizes. With `stopAtFirst`, returns as soon as one entry is found.
+ */
 const checkEntries = async (
   store: KeyValue,
   group: number,
@@ -145,17 +148,24 @@ const checkEntries = async (
     // Left over from a compaction whose batch was not synced. The snapshot already covers it.
     if (index <= meta.before.index) continue
     if (index !== at.index + 1)
-      throw damaged(`entry ${at.index + 1} is missing; the next stored entry is ${index}`, `entry ${at.index + 1}`)
+      throw damaged(
+        `entry ${at.index + 1} is missing; the next stored entry is ${index}`,
+        `entry ${at.index + 1}`,
+      )
     if (index > meta.last.index)
       throw damaged(`entry ${index} is beyond the last index ${meta.last.index}`, `entry ${index}`)
     const read = getEntry(value, index)
     if (typeof read === 'string') throw damaged(read, `entry ${index}`)
-    if (read.previousCrc !== at.crc) throw damaged(`entry ${index} does not match the checksum of the previous entry`, `entry ${index}`)
+    if (read.previousCrc !== at.crc)
+      throw damaged(`entry ${index} does not match the checksum of the previous entry`, `entry ${index}`)
     sizes.push(value.byteLength)
     at = { index, term: read.entry.term, crc: read.crc }
   }
   if (at.index !== meta.last.index)
-    throw damaged(`the entries end at index ${at.index}, but the last index is ${meta.last.index}`, `entry ${at.index + 1}`)
+    throw damaged(
+      `the entries end at index ${at.index}, but the last index is ${meta.last.index}`,
+      `entry ${at.index + 1}`,
+    )
   if (at.index > meta.before.index && (at.crc !== meta.last.crc || at.term !== meta.last.term))
     throw damaged('the last entry differs from the entry that was written', `entry ${at.index}`)
   return sizes
@@ -177,7 +187,10 @@ const checkSnapshot = async (
   if (record === null || record.index !== meta.snapshotIndex)
     throw damaged('the snapshot record is corrupt', 'snapshot record')
   if (!(await disk.listBlobs()).includes(snapshotBlobName(record)))
-    throw damaged(`the snapshot file for index ${record.index} is missing`, `file ${snapshotBlobName(record)}`)
+    throw damaged(
+      `the snapshot file for index ${record.index} is missing`,
+      `file ${snapshotBlobName(record)}`,
+    )
   return record
 }
 

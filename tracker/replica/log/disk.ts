@@ -36,8 +36,8 @@ export interface LogDisk {
   /** Location of the log, for error messages. */
   readonly location: string
   /**
-   * Validates or initializes the directory. Returns true if it was empty. Throws LogLocked, LogFormatUnsupported or
-   * LogDamaged.
+   * Validates or initializes the directory. Returns true if it was empty. Throws LogLocked,
+   * LogFormatUnsupported or LogDamaged.
    */
   prepareDirectory(): Promise<boolean>
   openStore(): Promise<KeyValue>

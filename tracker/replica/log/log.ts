@@ -96,8 +96,8 @@ export interface LogStore {
   nextIncarnation(): Promise<number>
   setIdentity(identity: Uint8Array): Promise<void>
   /**
-   * Stores the other members' incarnations (see directory/incarnations.ts). Without `sync`, they become durable
-   * with the next synced batch.
+   * Stores the other members' incarnations (see directory/incarnations.ts). Without `sync`, they become
+   * durable with the next synced batch.
    */
   setIncarnations(incarnations: Uint8Array, sync: boolean): Promise<void>
   /**

@@ -1,9 +1,9 @@
 // Decides when the cluster version may be raised, and rejects members that do not support it. The
 // state machine defines what each version means.
 
-import type { Hello, Rejection } from '../transport/frames/frame-body.ts'
 import type { Directory } from '../directory/directory.ts'
 import { nameOf } from '../directory/directory.ts'
+import type { Hello, Rejection } from '../transport/frames/frame-body.ts'
 
 /** What the leader knows about another member's readiness for an upgrade. */
 export type UpgradeReadiness = {
@@ -17,8 +17,8 @@ export type UpgradeReadiness = {
 }
 
 /**
- * `to` is the version to upgrade to now, or 0 for none. `pendingReason` then gives the reason, or is '' if there is
- * no higher version.
+ * `to` is the version to upgrade to now, or 0 for none. `pendingReason` then gives the reason, or is '' if
+ * there is no higher version.
  */
 export type VersionUpgrade = { readonly to: number; readonly pendingReason: string }
 
@@ -68,8 +68,13 @@ export const admitClusterVersion = (
   return versionRejection(clusterVersion, hello)
 }
 
-const versionRejection = (clusterVersion: number, hello: Pick<Hello, 'from' | 'name' | 'level'>): Rejection | null =>
-  hello.level >= clusterVersion ? null : { code: 'too old', message: tooOldMessage(clusterVersion, hello.name, hello.level) }
+const versionRejection = (
+  clusterVersion: number,
+  hello: Pick<Hello, 'from' | 'name' | 'level'>,
+): Rejection | null =>
+  hello.level >= clusterVersion
+    ? null
+    : { code: 'too old', message: tooOldMessage(clusterVersion, hello.name, hello.level) }
 
 export const tooOldMessage = (clusterVersion: number, name: string, supported: number): string =>
   `the cluster version is ${clusterVersion}, but "${name}" supports cluster versions up to ${supported}: ` +

@@ -1,10 +1,10 @@
-// Assigns member numbers (see tracker/replica/directory/numbers.ts). A member gets the number that it requests with `--id`, unless a
-// recently active member holds it. The leader proposes the result. Differently named members never share a
-// number, and none is written while the cluster version does not support them.
+// Assigns member numbers (see tracker/replica/directory/numbers.ts). A member gets the number that it
+// requests with `--id`, unless a recently active member holds it. The leader proposes the result. Differently
+// named members never share a number, and none is written while the cluster version does not support them.
 
 import { encodeContext, type Member } from '../directory/directory.ts'
 import { byNaturalName, lowestFree, numbersOf, ordinalNumber } from '../directory/numbers.ts'
-import { isAlive, isVoter, type MembershipStep, type ClusterView } from './view.ts'
+import { type ClusterView, isAlive, isVoter, type MembershipStep } from './view.ts'
 
 /** A member that has been unreachable for this long loses its number to one that requests it. */
 const NUMBER_EXPIRY_MS = 600_000

@@ -1,14 +1,38 @@
 // Turns a membership request into the next configuration change, or into a rejection that says what to do
-// instead. The logic is pure; controller.ts proposes the result. Rejects requests that would leave an even number
-// of voters or no live quorum, reuse an ID, or remove a member before its successor is ready.
+// instead. The logic is pure; controller.ts proposes the result. Rejects requests that would leave an even
+// number of voters or no live quorum, reuse an ID, or remove a member before its successor is ready.
 //
 // Every new member starts as a learner. The number of voters stays odd: members are promoted, demoted or
 // swapped in pairs, in one joint consensus change. Three voters thus become five without ever being four.
 
 import { addressOf, MAX_MEMBERS, type Member, nameOf } from '../directory/directory.ts'
-import { numberForNewMember } from './renumber.ts'
-import { addressChangeStep, isAlive, bestLeader, byName, isCaughtUp, confChangeTo, checkQuorum, done, evenVotersMessage, find, isLearner, isVoter, isJoint, describeLag, memberOf, names, promotable, reject, rejectPermanently, type MembershipStep, describeSilence, type ClusterView, wait } from './view.ts'
 import { MAX_VOTERS } from '../directory/voters.ts'
+import { numberForNewMember } from './renumber.ts'
+import {
+  addressChangeStep,
+  bestLeader,
+  byName,
+  type ClusterView,
+  checkQuorum,
+  confChangeTo,
+  describeLag,
+  describeSilence,
+  done,
+  evenVotersMessage,
+  find,
+  isAlive,
+  isCaughtUp,
+  isJoint,
+  isLearner,
+  isVoter,
+  type MembershipStep,
+  memberOf,
+  names,
+  promotable,
+  reject,
+  rejectPermanently,
+  wait,
+} from './view.ts'
 
 export type MembershipRequest =
   /** A replica asks to join. With `learner`, it stays a learner permanently. */
@@ -30,10 +54,7 @@ export type MembershipRequest =
 /** Returns the next step for a request. */
 export const decideRequest = (v: ClusterView, request: MembershipRequest): MembershipStep => {
   if (!v.isLeader) return reject(notLeaderMessageOf(v))
-  if (isJoint(v.confState))
-    return wait(
-      'a joint membership change is already in progress: retry in a moment',
-    )
+  if (isJoint(v.confState)) return wait('a joint membership change is already in progress: retry in a moment')
   const quorumError = checkQuorum(v, v.confState.voters)
   if (quorumError !== null) return reject(`cannot change membership without a quorum: ${quorumError}`)
   if (request.kind === 'add') return add(v, request)
@@ -140,7 +161,8 @@ const addNewMember = (v: ClusterView, member: Member): MembershipStep => {
 
 const promote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
   const wanted = ids.filter((id) => !isVoter(v, id))
-  if (wanted.length === 0) return done(`${names(v, ids)} ${verb(ids, 'is already a voter', 'are already voters')}`)
+  if (wanted.length === 0)
+    return done(`${names(v, ids)} ${verb(ids, 'is already a voter', 'are already voters')}`)
   for (const id of wanted)
     if (!isCaughtUp(v, id))
       return reject(
@@ -150,7 +172,9 @@ const promote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
   const replaced = wanted.flatMap((id) => lostVotersWithSameName(v, id))
   const voters = [...v.confState.voters.filter((id) => !replaced.includes(id)), ...wanted]
   if (voters.length > MAX_VOTERS)
-    return reject(`${voters.length} voters would exceed the maximum of ${MAX_VOTERS}; more voters only slow down commits`)
+    return reject(
+      `${voters.length} voters would exceed the maximum of ${MAX_VOTERS}; more voters only slow down commits`,
+    )
   if (voters.length % 2 === 0) return reject(evenPromotionMessage(v, voters, wanted))
   return change(
     v,
@@ -164,7 +188,11 @@ const promote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
 const lostVotersWithSameName = (v: ClusterView, id: number): number[] =>
   v.confState.voters.filter((o) => memberOf(v, o).name === memberOf(v, id).name && !isAlive(v, o))
 
-const evenPromotionMessage = (v: ClusterView, voters: readonly number[], wanted: readonly number[]): string => {
+const evenPromotionMessage = (
+  v: ClusterView,
+  voters: readonly number[],
+  wanted: readonly number[],
+): string => {
   const others = promotable(v).filter((id) => !wanted.includes(id))
   const first = others[0]
   const advice =
@@ -176,16 +204,24 @@ const evenPromotionMessage = (v: ClusterView, voters: readonly number[], wanted:
 
 const demote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
   const wanted = ids.filter((id) => isVoter(v, id))
-  if (wanted.length === 0) return done(`${names(v, ids)} ${verb(ids, 'is already a learner', 'are already learners')}`)
+  if (wanted.length === 0)
+    return done(`${names(v, ids)} ${verb(ids, 'is already a learner', 'are already learners')}`)
   const voters = v.confState.voters.filter((id) => !wanted.includes(id))
   if (voters.length === 0) return reject('cannot demote all voters: at least one voter must remain')
   if (voters.length % 2 === 0)
     return reject(
-      `${evenVotersMessage(voters.length)}: ` + `demote a second voter at the same time (one of ${names(v, byName(v, voters))})`,
+      `${evenVotersMessage(voters.length)}: ` +
+        `demote a second voter at the same time (one of ${names(v, byName(v, voters))})`,
     )
   if (wanted.includes(v.self)) return transferAway(v, voters, 'demoted')
   const records = wanted.map((id) => ({ ...memberOf(v, id), learner: true }))
-  return change(v, voters, records, [], `demoted ${names(v, wanted)} to ${verb(wanted, 'learner', 'learners')}`)
+  return change(
+    v,
+    voters,
+    records,
+    [],
+    `demoted ${names(v, wanted)} to ${verb(wanted, 'learner', 'learners')}`,
+  )
 }
 
 const remove = (v: ClusterView, id: number): MembershipStep => {
@@ -264,7 +300,9 @@ const transfer = (v: ClusterView, to: string): MembershipStep => {
 const transferAway = (v: ClusterView, among: readonly number[], nextAction: string): MembershipStep => {
   const to = bestLeader(v, among)
   if (v.confState.voters.length === 1)
-    return reject(`${nameOf(v.directory, v.self)} is the only voter, so no other member can become the leader`)
+    return reject(
+      `${nameOf(v.directory, v.self)} is the only voter, so no other member can become the leader`,
+    )
   if (to === null)
     return reject(
       `${nameOf(v.directory, v.self)} is the leader, and no other voter is reachable and up to date: ` +
@@ -280,8 +318,8 @@ const transferAway = (v: ClusterView, among: readonly number[], nextAction: stri
 }
 
 /**
- * Returns the change to these voters. All other members become learners, except those in `removedMembers`. Rejects the
- * change if it would have no live quorum.
+ * Returns the change to these voters. All other members become learners, except those in `removedMembers`.
+ * Rejects the change if it would have no live quorum.
  */
 const change = (
   v: ClusterView,

@@ -57,7 +57,8 @@ export class TransferSender {
   }
 
   /**
-   * Queues the transfer for a MsgSnap from Raft. The message is copied, and sending starts in a later `runOnce`.
+   * Queues the transfer for a MsgSnap from Raft. The message is copied, and sending starts in a later
+   * `runOnce`.
    */
   offer(to: number, message: Uint8Array): void {
     const copy = Uint8Array.from(message)

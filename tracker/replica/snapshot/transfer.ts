@@ -48,7 +48,8 @@ export const decodeHead = (bytes: Uint8Array): StreamHead | string => {
   } catch {
     return 'the header of the snapshot stream is malformed'
   }
-  if (value.version !== 1) return `unsupported snapshot stream version ${value.version}: upgrade this replica first`
+  if (value.version !== 1)
+    return `unsupported snapshot stream version ${value.version}: upgrade this replica first`
   const message = typeof value.message === 'string' ? Buffer.from(value.message, 'base64') : Buffer.alloc(0)
   const named = snapshotOf(message)
   const { record } = value
@@ -115,7 +116,8 @@ export const openPart = (
   next: number,
 ): readonly Uint8Array[] | 'duplicate' | { error: string } => {
   const bytes = Buffer.from(part.buffer, part.byteOffset, part.byteLength)
-  if (bytes.length < PART_HEADER_BYTES) return { error: `a snapshot part of ${bytes.length} bytes is too short` }
+  if (bytes.length < PART_HEADER_BYTES)
+    return { error: `a snapshot part of ${bytes.length} bytes is too short` }
   const number = bytes.readUInt32LE(0)
   if (crc32(bytes.subarray(PART_HEADER_BYTES)) !== bytes.readUInt32LE(4))
     return { error: `snapshot part ${number} has an invalid checksum` }
@@ -124,7 +126,8 @@ export const openPart = (
   const chunks: Uint8Array[] = []
   for (let at = PART_HEADER_BYTES; at < bytes.length; ) {
     const length = at + 4 <= bytes.length ? bytes.readUInt32LE(at) : Number.POSITIVE_INFINITY
-    if (length === 0 || at + 4 + length > bytes.length) return { error: `snapshot part ${number} is malformed` }
+    if (length === 0 || at + 4 + length > bytes.length)
+      return { error: `snapshot part ${number} is malformed` }
     chunks.push(bytes.subarray(at + 4, at + 4 + length))
     at += 4 + length
   }
@@ -151,8 +154,8 @@ export type TransferStatus = {
 }
 
 /**
- * Computes percentage, rate and remaining time. `bytes` of `totalBytes` are transferred, `attemptBytes` of them
- * since `sinceMs`.
+ * Computes percentage, rate and remaining time. `bytes` of `totalBytes` are transferred, `attemptBytes` of
+ * them since `sinceMs`.
  */
 export const transferProgress = (
   bytes: number,
@@ -179,7 +182,10 @@ export type OutgoingSnapshot = {
   attempts: number
   notBeforeMs: number
   state: 'waiting' | 'moving' | 'finishing'
-  /** Bytes that the receiver has. `attemptBytes` of them were sent in this attempt, which started at `sinceMs`. */
+  /**
+   * Bytes that the receiver has. `attemptBytes` of them were sent in this attempt, which started at
+   * `sinceMs`.
+   */
   bytes: number
   attemptBytes: number
   sinceMs: number
@@ -302,7 +308,13 @@ export class SendSchedule {
       state: s.state,
       bytes: s.bytes,
       totalBytes: s.record.bytes,
-      ...transferProgress(s.bytes, s.record.bytes, s.attemptBytes, s.sinceMs, s.state === 'waiting' ? s.sinceMs : nowMs),
+      ...transferProgress(
+        s.bytes,
+        s.record.bytes,
+        s.attemptBytes,
+        s.sinceMs,
+        s.state === 'waiting' ? s.sinceMs : nowMs,
+      ),
       attempts: s.attempts,
       lastError: this.backoffs.get(s.to)?.lastError ?? '',
     }))

@@ -5,9 +5,11 @@
 
 import type { Server, Socket } from 'node:net'
 import { type MemberName, nameMismatchMessage, namesMatchMember } from './auth/certificates.ts'
+import { CA_REMOVAL_GRACE_MS, isCredentialActive, type Security } from './auth/security.ts'
+import { type Counters, FramedConnection, newCounters } from './connection.ts'
 import { HANDSHAKE_TIMEOUT_MS } from './dial.ts'
+import type { FrameWriter } from './frame-writer.ts'
 import {
-  RESPONSE,
   type Frame,
   HEADER_BYTES,
   HELLO,
@@ -16,6 +18,7 @@ import {
   PONG,
   QUERY,
   REJECTED,
+  RESPONSE,
   STREAM_BEGIN,
   STREAM_CHUNK,
   STREAM_END,
@@ -28,14 +31,11 @@ import {
   type Hello,
   type Rejection,
 } from './frames/frame-body.ts'
-import { createListener, type ConnectionAuth, type PortAuth } from './listener.ts'
-import type { FrameWriter } from './frame-writer.ts'
-import type { RejectionLog } from './rejections.ts'
-import { CA_REMOVAL_GRACE_MS, isCredentialActive, type Security } from './auth/security.ts'
-import { KnownNetworks, networkOf } from './handshake-limits.ts'
-import { IncomingStreams } from './stream.ts'
 import { CHANNELS, type CompetingIncarnation, type StreamBegin, type StreamSink } from './frames/types.ts'
-import { type Counters, newCounters, FramedConnection } from './connection.ts'
+import { KnownNetworks, networkOf } from './handshake-limits.ts'
+import { type ConnectionAuth, createListener, type PortAuth } from './listener.ts'
+import type { RejectionLog } from './rejections.ts'
+import { IncomingStreams } from './stream.ts'
 
 /** Maximum size of the queued responses on an accepted connection. */
 const MAX_RESPONSE_BYTES = 4 * 1024 * 1024
@@ -79,8 +79,8 @@ type Accepted = {
   hello: Hello | null
   streams: IncomingStreams | null
   /**
-   * Nonce of the competing incarnation for which this connection was pinged. `aliveForNonce` is set to it when the
-   * pong arrives.
+   * Nonce of the competing incarnation for which this connection was pinged. `aliveForNonce` is set to it
+   * when the pong arrives.
    */
   pingedForNonce: string
   aliveForNonce: string

@@ -2,6 +2,8 @@
 // on the same connection. The owner reopens a broken stream, which continues at the chunk that the receiver
 // requests. Chunks must arrive in order, and reading pauses while the receiver processes one.
 
+import type { FramedConnection } from './connection.ts'
+import type { FrameSink, FrameWriter } from './frame-writer.ts'
 import {
   type Frame,
   HEADER_BYTES,
@@ -24,10 +26,8 @@ import {
   STREAM_CONTINUE,
   STREAM_REJECTED,
 } from './frames/frame-body.ts'
-import type { FrameSink, FrameWriter } from './frame-writer.ts'
 import type { StreamBegin, StreamOut, StreamSink } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
-import type { FramedConnection } from './connection.ts'
 
 /** The part of a connection that a stream uses. */
 export type StreamConnection = FrameSink & Pick<FramedConnection, 'waitUntilBelow'>
@@ -53,7 +53,9 @@ type Sending = {
   failed: StreamFailed | null
 }
 
-/** The outgoing streams to one member. `connection` returns its bulk connection, or null while that is down. */
+/**
+ * The outgoing streams to one member. `connection` returns its bulk connection, or null while that is down.
+ */
 export class OutgoingStreams {
   private readonly writer: FrameWriter
   private readonly member: number
@@ -68,13 +70,19 @@ export class OutgoingStreams {
   }
 
   open(group: number, head: Uint8Array, totalBytes: number): StreamOut {
-    if (head.length > MAX_STREAM_HEAD_BYTES) throw new RangeError(`a stream header of ${head.length} bytes exceeds the maximum of ${MAX_STREAM_HEAD_BYTES} bytes`)
+    if (head.length > MAX_STREAM_HEAD_BYTES)
+      throw new RangeError(
+        `a stream header of ${head.length} bytes exceeds the maximum of ${MAX_STREAM_HEAD_BYTES} bytes`,
+      )
     const stream = ++this.numbers
     const s: Sending = { first: deferred(), done: deferred(), failed: null }
     const connection = this.connection()
     this.sending.set(stream, s)
     const begin = encodeStreamBegin(stream, totalBytes)
-    if (connection === null || !this.writer.writeUnstamped(connection, STREAM_BEGIN, this.member, head, begin, group))
+    if (
+      connection === null ||
+      !this.writer.writeUnstamped(connection, STREAM_BEGIN, this.member, head, begin, group)
+    )
       this.fail(stream, new StreamFailed('the bulk connection is down'))
     let number = -1
     const part = async (kind: number, body?: Uint8Array): Promise<void> => {
@@ -87,7 +95,10 @@ export class OutgoingStreams {
     return {
       first: s.first.promise,
       write: async (chunk) => {
-        if (chunk.length > MAX_CHUNK_BYTES) throw new RangeError(`a stream chunk of ${chunk.length} bytes exceeds the maximum of ${MAX_CHUNK_BYTES} bytes`)
+        if (chunk.length > MAX_CHUNK_BYTES)
+          throw new RangeError(
+            `a stream chunk of ${chunk.length} bytes exceeds the maximum of ${MAX_CHUNK_BYTES} bytes`,
+          )
         await part(STREAM_CHUNK, chunk)
         // This threshold is far below the queue limit, so the next chunk fits.
         await connection!.waitUntilBelow(HIGH_WATER_BYTES).catch(() => {})
@@ -100,7 +111,13 @@ export class OutgoingStreams {
       abort: () => {
         // An end frame with a wrong chunk count signals the abort to the receiver.
         if (connection !== null && this.sending.has(stream))
-          this.writer.writeUnstamped(connection, STREAM_END, this.member, undefined, encodeStreamPart(stream, 2 ** 32 - 1))
+          this.writer.writeUnstamped(
+            connection,
+            STREAM_END,
+            this.member,
+            undefined,
+            encodeStreamPart(stream, 2 ** 32 - 1),
+          )
         this.fail(stream, new StreamFailed('aborted by the sender'))
       },
     }
@@ -192,7 +209,10 @@ export class IncomingStreams {
     const head = Uint8Array.from(begin.head)
     const sink: StreamSink | Rejection =
       this.receiving.size >= MAX_STREAMS
-        ? { code: 'too many connections', message: `the maximum of ${MAX_STREAMS} concurrent streams is reached` }
+        ? {
+            code: 'too many connections',
+            message: `the maximum of ${MAX_STREAMS} concurrent streams is reached`,
+          }
         : this.onBegin({ group: frame.group, from: frame.from, head, totalBytes })
     if ('message' in sink) {
       this.sendAck(stream, STREAM_REJECTED, 0, sink.message)

@@ -1,6 +1,6 @@
-// A simulated member's network: the counterpart of replica/thread/common/network.ts, over simulated messages instead
-// of sockets. Frames use the real encoding, and connections and admission follow simplified versions of the
-// real rules. TLS is not simulated.
+// A simulated member's network: the counterpart of replica/thread/common/network.ts, over simulated messages
+// instead of sockets. Frames use the real encoding, and connections and admission follow simplified versions
+// of the real rules. TLS is not simulated.
 
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import { type AdvertisedAddress, AdvertisedAddresses } from '../../replica/directory/advertised-addresses.ts'
@@ -165,7 +165,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Returns the members whose advertised address differs from the directory, as in replica/thread/common/network.ts.
+   * Returns the members whose advertised address differs from the directory, as in
+   * replica/thread/common/network.ts.
    */
   moved(): readonly AdvertisedAddress[] {
     const { directory, handler: behind } = this

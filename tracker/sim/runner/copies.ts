@@ -159,7 +159,8 @@ export class Copies {
     const isReadmitted = (): boolean => {
       const { member } = cluster.node(number)
       const leader = cluster.leader()
-      if (member === null || leader === 0 || !member.isFullyApplied || member.others.length === 0) return false
+      if (member === null || leader === 0 || !member.isFullyApplied || member.others.length === 0)
+        return false
       return leader === number || cluster.node(leader).member!.recordedBatchOf(member) >= 0
     }
     this.pollUntil(isReadmitted, READMISSION_TIMEOUT_MS, (is) => {
@@ -169,8 +170,8 @@ export class Copies {
   }
 
   /**
-   * Starts a copy of a node's disk, at a new address or, with `takesAddress`, at the original's. Returns null if the
-   * node limit is reached.
+   * Starts a copy of a node's disk, at a new address or, with `takesAddress`, at the original's. Returns null
+   * if the node limit is reached.
    */
   private startCopy(number: number, disk: VirtualDisk, takesAddress: boolean): SimulatedNode | null {
     const { cluster } = this.options
@@ -243,7 +244,11 @@ export class Copies {
     // A member that is on hold because its previous incarnation may still be connected is not admitted yet.
     const lead = cluster.node(leader).member!
     const counts = (n: number): boolean => n === leader || lead.recordedBatchOf(cluster.node(n).member!) >= 0
-    return cluster.nodesWithDisk().every(up) && cluster.members().every(isUpToDate) && cluster.members().every(counts)
+    return (
+      cluster.nodesWithDisk().every(up) &&
+      cluster.members().every(isUpToDate) &&
+      cluster.members().every(counts)
+    )
   }
 
   /** Returns the oldest copy that every other member can detect as stale, or null if there is none. */
@@ -252,7 +257,9 @@ export class Copies {
     const { member } = cluster.node(number)
     if (member === null) return null
     const others = cluster.members().filter((n) => n !== number)
-    const minRemembered = Math.min(...others.map((n) => cluster.node(n).member?.recordedBatchOf(member) ?? -1))
+    const minRemembered = Math.min(
+      ...others.map((n) => cluster.node(n).member?.recordedBatchOf(member) ?? -1),
+    )
     return this.retained.get(number)?.find((c) => c.batch + MAX_UNSYNCED_BATCHES < minRemembered) ?? null
   }
 

@@ -4,6 +4,19 @@
 // info_hashes of a hybrid torrent (BEP 52). A restarted client counts from 0 again. Ignores physically
 // implausible amounts, and enforces a passkey's limit on peers per torrent.
 
+import { DETAILS, HAS_PASSKEY, IPV6, peerTag, STARTED } from '../table/change.ts'
+import {
+  ACCOUNT_WORDS,
+  accountsFrom,
+  BUCKET_MS,
+  C_ACCOUNTS,
+  C_BUCKET,
+  C_REVOKED,
+  CREDENTIAL_WORDS,
+  RECENT_REPORT_SLOTS,
+  RECENT_REPORT_WORDS,
+} from '../table/layout.ts'
+import { bufferNumber, type Store } from '../table/store.ts'
 import {
   A_CHAINED,
   A_CLIENT,
@@ -23,7 +36,6 @@ import {
   reportHashOf,
   uploadedIn,
 } from './accounts.ts'
-import { DETAILS, HAS_PASSKEY, IPV6, peerTag, STARTED } from '../table/change.ts'
 import {
   PASSKEYS_OFF,
   PASSKEYS_REQUIRED,
@@ -38,18 +50,6 @@ import {
   recordOf,
   TOKEN,
 } from './credentials.ts'
-import {
-  ACCOUNT_WORDS,
-  accountsFrom,
-  BUCKET_MS,
-  C_ACCOUNTS,
-  C_BUCKET,
-  C_REVOKED,
-  CREDENTIAL_WORDS,
-  RECENT_REPORT_SLOTS,
-  RECENT_REPORT_WORDS,
-} from '../table/layout.ts'
-import { bufferNumber, type Store } from '../table/store.ts'
 
 const TOP = C_ACCOUNTS
 const FREE = C_ACCOUNTS + 1
@@ -106,7 +106,8 @@ export class Accounting extends Accounts {
     // If the passkey is below the limit over all torrents, it is below it in this one.
     if (maxPeers === 0 || C[r + R_PEERS]! < maxPeers) return true
     return (
-      this.find(words, hash, clientOf(words, hash + PEER_ID)) >= 0 || this.hasCapacity(words, at, hash, maxPeers)
+      this.find(words, hash, clientOf(words, hash + PEER_ID)) >= 0 ||
+      this.hasCapacity(words, at, hash, maxPeers)
     )
   }
 
@@ -323,7 +324,10 @@ export class Accounting extends Accounts {
     c[SWEEP] = at
   }
 
-  /** Copies all accounts into a table that has no readers yet and uses another hash key (tracker/swarm/machine/copy.ts). */
+  /**
+   * Copies all accounts into a table that has no readers yet and uses another hash key
+   * (tracker/swarm/machine/copy.ts).
+   */
   copyFrom(from: Store): void {
     const theirs = new Int32Array(from.buffers.accounts)
     for (let number = 1; number <= from.control[TOP]!; number++) {

@@ -1,22 +1,23 @@
-// Encodes Raft log entries, which tracker/swarm/machine/apply.ts reads. An entry consists of 32-bit little-endian words. Callers
-// validate a change before they encode it.
+// Encodes Raft log entries, which tracker/swarm/machine/apply.ts reads. An entry consists of 32-bit
+// little-endian words. Callers validate a change before they encode it.
 //
 //   all entries    word 0: kind | version << 8
-//                  words 1-2: cluster time in milliseconds (low, high), 0 for none
+// words 1-2: cluster time in milliseconds (low, high), 0 for none
 //   BATCH          word 3: number of sections, then the sections
 //     section      member ID (low, high), incarnation, batch number, total words, number of parts
 //     part         producer | type << 16, first sequence, count, payload words, then the payload
 //     payload      type 0: change records (tracker/swarm/table/change.ts)
-//                  type 1: packed refreshes (tracker/swarm/entries/refreshes.ts)
-//                  type 2: publications (tracker/swarm/table/publications.ts), from cluster version 3
+// type 1: packed refreshes (tracker/swarm/entries/refreshes.ts) type 2: publications
+// (tracker/swarm/table/publications.ts), from cluster version 3
 //   RESTORE_CHUNK  word 3: chunk number from 0; words 4-5: restore ID; then the chunk (tracker/swarm/snapshot/restore-chunks.ts)
 //   REPLACE        word 3: number of chunks; words 4-5: restore ID
-//                  word 6: 1 to replace only an empty table
+// word 6: 1 to replace only an empty table
 //   ACCESS         word 3: list | operation << 8; word 4: revision; then five words per info_hash
 //   NETWORKS       word 3: operation; word 4: revision; then five words per network
 //   other kinds    word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
 //
-// RESTORE_CHUNK and REPLACE require cluster version 3. Credential entries are built in tracker/swarm/credentials/credential-entry.ts.
+// RESTORE_CHUNK and REPLACE require cluster version 3. Credential entries are built in
+// tracker/swarm/credentials/credential-entry.ts.
 
 import type { AccessList, AccessOperation } from '../table/access.ts'
 import { compact, loggedWords } from '../table/change.ts'
@@ -245,7 +246,8 @@ export function accessEntry(
   revision: number,
   hashes: Uint8Array,
 ): Uint8Array {
-  if (hashes.length % 20 !== 0) throw new RangeError(`the info_hash list has ${hashes.length} bytes, which is not a multiple of 20`)
+  if (hashes.length % 20 !== 0)
+    throw new RangeError(`the info_hash list has ${hashes.length} bytes, which is not a multiple of 20`)
   const { bytes, view } = header(ACCESS, 0, ENTRY_WORDS + 1 + hashes.length / 4)
   view[3] = list | (OPERATIONS.indexOf(operation) << 8)
   view[4] = revision
@@ -259,7 +261,8 @@ export function networksEntry(
   revision: number,
   networks: Uint8Array,
 ): Uint8Array {
-  if (networks.length % 20 !== 0) throw new RangeError(`the network list has ${networks.length} bytes, which is not a multiple of 20`)
+  if (networks.length % 20 !== 0)
+    throw new RangeError(`the network list has ${networks.length} bytes, which is not a multiple of 20`)
   const { bytes, view } = header(NETWORKS, 0, ENTRY_WORDS + 1 + networks.length / 4)
   view[3] = OPERATIONS.indexOf(operation)
   view[4] = revision

@@ -79,7 +79,9 @@ export type ApplierEvents = {
    * numbered from `first`.
    */
   onPart(member: number, incarnation: number, producer: number, first: number, count: number): void
-  /** Called for each batch. `accepted` is false if it was ignored because it is not the member's next batch. */
+  /**
+   * Called for each batch. `accepted` is false if it was ignored because it is not the member's next batch.
+   */
   onBatch(member: number, incarnation: number, number: number, accepted: boolean): void
   /** Receives entries for the event log. If absent, they are dropped. */
   onAuditEvent?(note: AuditEvent): void

@@ -4,12 +4,12 @@
 // Mowry, ICDE 2004). It never writes to the table. The table may change meanwhile, and a wrong guess costs
 // only time.
 
+import { REFRESH_IPV6, refreshedUnit } from '../entries/refreshes.ts'
 import * as change from '../table/change.ts'
 import * as sets from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import * as pages from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
-import { REFRESH_IPV6, refreshedUnit } from '../entries/refreshes.ts'
 
 const { IPV6, SEEDER } = change
 const { formOf, sizeOf, slotOf } = sets
@@ -29,7 +29,8 @@ const LINE_WORDS = 16
 // These arrays hold state for one batch only. As module constants, they exist once per thread and V8 inlines
 // their addresses.
 /**
- * Indexed by batch position: the first word of the info_hash, its hash, and the other arguments of `register`.
+ * Indexed by batch position: the first word of the info_hash, its hash, and the other arguments of
+ * `register`.
  */
 const heads = new Int32Array(BATCH_SIZE)
 const hashes = new Int32Array(BATCH_SIZE)
@@ -67,10 +68,18 @@ export class Prefetcher {
 
   /**
    * Registers a lookup of a peer in the swarm of the info_hash at words[at]. For IPv6, only the torrent
-   * record is prefetched. `position` must be below MAX_PREFETCH_BATCH, and `word0` is as in tracker/swarm/table/change.ts. Finish
-   * the batch with `forResponses` or `forChanges` before another instance on this thread registers anything.
+   * record is prefetched. `position` must be below MAX_PREFETCH_BATCH, and `word0` is as in
+   * tracker/swarm/table/change.ts. Finish the batch with `forResponses` or `forChanges` before another
+   * instance on this thread registers anything.
    */
-  register(position: number, words: Int32Array, at: number, address: number, word0: number, mark: number): void {
+  register(
+    position: number,
+    words: Int32Array,
+    at: number,
+    address: number,
+    word0: number,
+    mark: number,
+  ): void {
     const n = this.count++
     registered[n] = open[n] = position
     heads[position] = words[at]!

@@ -3,10 +3,19 @@
 
 import { allowed } from '../table/access.ts'
 import { type Family, formOf, sizeOf } from '../table/family.ts'
-import { expireSocketOwners, sweptRound } from './socket-owners.ts'
-import { BUCKET_MS, C_BUCKET, C_SETTINGS, C_SWEEP, C_TORRENT_TOP, PAGE, RECORD, T_STATE } from '../table/layout.ts'
+import {
+  BUCKET_MS,
+  C_BUCKET,
+  C_SETTINGS,
+  C_SWEEP,
+  C_TORRENT_TOP,
+  PAGE,
+  RECORD,
+  T_STATE,
+} from '../table/layout.ts'
 import { WHOLE } from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
+import { expireSocketOwners, sweptRound } from './socket-owners.ts'
 import type { Table } from './table.ts'
 import { hasWeb, isOrphaned, removeWeb, webSetAt } from './web-peers.ts'
 
@@ -36,7 +45,10 @@ export function sweep(table: Table, stepMs: number): void {
   if (top === 0) return
   const share = Math.ceil((top * stepMs) / SWEEP_ROUND_MS)
   const life = lifetimeBucketsOf(store)
-  const soleLifetime = store.clusterVersion >= SOLE_PEER_MIN_VERSION && store.isNearlyFull ? Math.ceil(life * SOLE_PEER_LIFETIME) : life
+  const soleLifetime =
+    store.clusterVersion >= SOLE_PEER_MIN_VERSION && store.isNearlyFull
+      ? Math.ceil(life * SOLE_PEER_LIFETIME)
+      : life
   let remaining = Math.min(top, Math.max(MIN_SWEEP_TORRENTS, share))
   let removalsLeft = MAX_SWEEP_PEERS
   let at = c[C_SWEEP]! % top
@@ -56,12 +68,13 @@ export const lifetimeBucketsOf = ({ control }: Store): number =>
   Math.ceil((2 * control[C_SETTINGS + 1]! * 1000) / BUCKET_MS)
 
 /**
- * Sweeps one torrent and returns the number of removed peers. `soleLifetime` is the lifetime of a swarm's only
- * peer, which can be shorter because no other peer needs it.
+ * Sweeps one torrent and returns the number of removed peers. `soleLifetime` is the lifetime of a swarm's
+ * only peer, which can be shorter because no other peer needs it.
  */
 function sweepTorrent(table: Table, k: number, normalLifetime: number, soleLifetime: number): number {
   const s = table.store
-  const life = soleLifetime < normalLifetime && s.seeders(k) + s.leechers(k) === 1 ? soleLifetime : normalLifetime
+  const life =
+    soleLifetime < normalLifetime && s.seeders(k) + s.leechers(k) === 1 ? soleLifetime : normalLifetime
   const now = s.control[C_BUCKET]!
   const denied = s.accessActive && !allowed(s, s.torrents, k)
   const isExpired = (family: Family, unit: number): boolean =>

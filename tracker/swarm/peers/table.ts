@@ -1,22 +1,22 @@
 // Write side of the swarm table: stores, removes and refreshes peers. Only the state machine calls it, on the
 // replica thread. It uses no clock and no randomness, so the same calls produce the same bytes. Every
-// modification of a swarm happens under that swarm's seqlock. tracker/swarm/queries/announce.ts classifies requests before they are
-// logged.
+// modification of a swarm happens under that swarm's seqlock. tracker/swarm/queries/announce.ts classifies
+// requests before they are logged.
 
-import { allowed } from '../table/access.ts'
 import { Accounting } from '../credentials/accounting.ts'
 import { tagIn } from '../credentials/accounts.ts'
+import { PASSKEYS_OFF, passkeyMode } from '../credentials/credentials.ts'
+import { REFRESH_IPV6, refreshedUnit, refreshWordOf } from '../entries/refreshes.ts'
+import { allowed } from '../table/access.ts'
 import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
 import * as change from '../table/change.ts'
-import { PASSKEYS_OFF, passkeyMode } from '../credentials/credentials.ts'
 import { type Family, sizeOf } from '../table/family.ts'
-import { openSocketOwner, socketOwnerBit } from './socket-owners.ts'
 import * as layout from '../table/layout.ts'
 import { freePublication, isByToken, mayPublish, writePublication } from '../table/publications.ts'
 import { bufferNumber, lock, type Store } from '../table/store.ts'
-import { insertIndex, removeIndex } from './torrent-index.ts'
-import { REFRESH_IPV6, refreshedUnit, refreshWordOf } from '../entries/refreshes.ts'
 import { type Found, findTagged, forgetTag, rememberTag, tagOf } from './dual-stack.ts'
+import { openSocketOwner, socketOwnerBit } from './socket-owners.ts'
+import { insertIndex, removeIndex } from './torrent-index.ts'
 import { clearWeb, hasWeb, putWeb, releaseOwner, removeWeb } from './web-peers.ts'
 
 const { COMPLETED, DETAIL_WORDS, DETAILS, IPV6, SEEDER, WEB } = change
@@ -69,8 +69,8 @@ export class Table {
   }
 
   /**
-   * Stores or updates the peer of the logged record at words[at..] (tracker/swarm/table/change.ts). Does nothing if it may not be
-   * stored. `guess` is a hint for `Store.torrent`.
+   * Stores or updates the peer of the logged record at words[at..] (tracker/swarm/table/change.ts). Does
+   * nothing if it may not be stored. `guess` is a hint for `Store.torrent`.
    */
   put(words: Int32Array, at: number, guess = -1): void {
     const s = this.store
@@ -101,8 +101,8 @@ export class Table {
   }
 
   /**
-   * Applies the publication record at words[at..] (tracker/swarm/table/publications.ts). An existing publication is replaced only
-   * by a token holder.
+   * Applies the publication record at words[at..] (tracker/swarm/table/publications.ts). An existing
+   * publication is replaced only by a token holder.
    */
   publish(words: Int32Array, at: number): void {
     const s = this.store
@@ -206,7 +206,9 @@ export class Table {
    * The rule depends on the cluster version.
    */
   private hasMoved(family: Family, unit: number): boolean {
-    return samePort(family, unit) || (this.store.clusterVersion >= MOVES_BY_ADDRESS && sameAddress(family, unit))
+    return (
+      samePort(family, unit) || (this.store.clusterVersion >= MOVES_BY_ADDRESS && sameAddress(family, unit))
+    )
   }
 
   /** Removes the old entry of a client that has moved to the endpoint in `family.key`. */
@@ -261,7 +263,8 @@ export class Table {
       known = true
       this.removeFromSet(k, v6, seeder, unit)
     }
-    if (!known && s.clusterVersion >= MOVES_BY_ADDRESS) this.removeMovedPeer(k, v6, family, tagIn(words, at, hash))
+    if (!known && s.clusterVersion >= MOVES_BY_ADDRESS)
+      this.removeMovedPeer(k, v6, family, tagIn(words, at, hash))
     this.dropIfUnused(k)
   }
 
@@ -306,8 +309,8 @@ export class Table {
   }
 
   /**
-   * Applies a refresh word (tracker/swarm/entries/refreshes.ts). A stale one is dropped. The peer's next announce makes up for it,
-   * because a peer lives for at least two intervals.
+   * Applies a refresh word (tracker/swarm/entries/refreshes.ts). A stale one is dropped. The peer's next
+   * announce makes up for it, because a peer lives for at least two intervals.
    */
   refresh(word: number): void {
     const family = (word & REFRESH_IPV6) !== 0 ? this.store.peers6 : this.store.peers4

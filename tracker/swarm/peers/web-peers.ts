@@ -1,7 +1,7 @@
 // Write side of WebSocket (WebRTC) peers in the swarm table. They are keyed by peer_id and stored in two sets
 // of their own, which share the pages of the IPv6 peers. A browser is one peer even if it is connected to
-// several replicas. It has one owner bit per replica (socket-owners.ts) and is removed with the last one. UDP and
-// HTTP responses never contain these peers, but include them in the counts.
+// several replicas. It has one owner bit per replica (socket-owners.ts) and is removed with the last one. UDP
+// and HTTP responses never contain these peers, but include them in the counts.
 
 import { COMPLETED, DETAIL_WORDS, DETAILS, SEEDER } from '../table/change.ts'
 import { type Family, sizeOf } from '../table/family.ts'

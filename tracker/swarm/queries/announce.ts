@@ -3,16 +3,16 @@
 // that it has no effect. Readers run concurrently with the writer under a per-swarm seqlock: a read is valid
 // only if the swarm's sequence number was even and did not change.
 
-import { allowed, onAllowList } from '../table/access.ts'
 import { Accounts } from '../credentials/accounts.ts'
+import { refreshWordOf } from '../entries/refreshes.ts'
+import { tagOf } from '../peers/dual-stack.ts'
+import { allowed, onAllowList } from '../table/access.ts'
 import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
 import * as change from '../table/change.ts'
 import { type Family, sizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import { OPEN, publicationKind, UNPUBLISHED } from '../table/publications.ts'
 import { lock, type Store } from '../table/store.ts'
-import { refreshWordOf } from '../entries/refreshes.ts'
-import { tagOf } from '../peers/dual-stack.ts'
 import { PeerSelector } from './peer-selection.ts'
 
 const {
@@ -56,7 +56,9 @@ export class Announcer {
   /** Number of IPv4 and IPv6 peers in the last response. */
   count4 = 0
   count6 = 0
-  /** Set by `buildResponse`: true if the client is in the swarm, false if the state machine did not store it. */
+  /**
+   * Set by `buildResponse`: true if the client is in the swarm, false if the state machine did not store it.
+   */
   isKnown = false
   /** After REFRESH, the word to put into the refresh ring. */
   refreshWord = 0
@@ -80,10 +82,10 @@ export class Announcer {
   }
 
   /**
-   * Classifies an announce and builds its response. `words[at..]` is a change record (tracker/swarm/table/change.ts). Peers are
-   * written to `out` from 16-bit index `o`: `count4` entries of 3 elements, then `count6` entries of 9.
-   * `families` is 1 for IPv4, 2 for IPv6 and 3 for both. The response is valid only if the result is NONE or
-   * REFRESH.
+   * Classifies an announce and builds its response. `words[at..]` is a change record
+   * (tracker/swarm/table/change.ts). Peers are written to `out` from 16-bit index `o`: `count4` entries of 3
+   * elements, then `count6` entries of 9. `families` is 1 for IPv4, 2 for IPv6 and 3 for both. The response
+   * is valid only if the result is NONE or REFRESH.
    */
   announce(
     words: Int32Array,
@@ -252,8 +254,8 @@ export class Announcer {
   }
 
   /**
-   * The client's slot in the swarm, or -1. `ownSlotInOtherSet` is true if the slot is in the set of the opposite state
-   * (seeder or leecher).
+   * The client's slot in the swarm, or -1. `ownSlotInOtherSet` is true if the slot is in the set of the
+   * opposite state (seeder or leecher).
    */
   protected ownSlot = -1
   protected ownSlotInOtherSet = false
@@ -326,7 +328,8 @@ export class Announcer {
   private isSameClient(family: Family, words: Int32Array, at: number): boolean {
     const { details } = family
     if (details.length === 0) return true
-    for (let i = 0; i < 5; i++) if (details[this.ownSlot * 12 + i] !== words[at + WORD_DETAILS + i]) return false
+    for (let i = 0; i < 5; i++)
+      if (details[this.ownSlot * 12 + i] !== words[at + WORD_DETAILS + i]) return false
     return true
   }
 

@@ -3,12 +3,12 @@
 // proportion. The table may change during the read, so every loop is bounded, and the caller discards the
 // result if the swarm's sequence number has changed.
 
+import { tagOf } from '../peers/dual-stack.ts'
 import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
 import type { Family } from '../table/family.ts'
 import * as sets from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import * as pages from '../table/pages.ts'
-import { tagOf } from '../peers/dual-stack.ts'
 
 const { formOf, sizeOf, slotOf } = sets
 const { PAGE } = layout
@@ -19,8 +19,8 @@ const MAX_LEAVES = 256
 
 export class PeerSelector {
   /**
-   * The requesting client. `seeder` is its state, `ownSlot` is its unit in the family being written (-1 for none),
-   * and `ownSlotInOtherSet` is true if it is stored in the opposite state.
+   * The requesting client. `seeder` is its state, `ownSlot` is its unit in the family being written (-1 for
+   * none), and `ownSlotInOtherSet` is true if it is stored in the opposite state.
    */
   seeder = false
   ownSlot = -1
@@ -102,10 +102,13 @@ export class PeerSelector {
     start: number,
     o: number,
   ): number {
-    if (formOf(word) > WHOLE) return this.copyFromLeaves(f, root, formOf(word) - 32, count, nextRandom, start, o)
+    if (formOf(word) > WHOLE)
+      return this.copyFromLeaves(f, root, formOf(word) - 32, count, nextRandom, start, o)
     const n = Math.min(sizeOf(word), PAGE)
     const from = n <= count ? 0 : Math.imul(start, n) >> 16
-    return this.bulkCopy ? this.copyRun4(f, root, n, from, count, o) : this.copyRun(f, root, n, from, count, o)
+    return this.bulkCopy
+      ? this.copyRun4(f, root, n, from, count, o)
+      : this.copyRun(f, root, n, from, count, o)
   }
 
   private copyFromLeaves(

@@ -1,13 +1,13 @@
 // Reads a torrent and its peers consistently, concurrently with the writer. It returns each peer's address,
 // and its details if the cluster stores them. Peers beyond a limit are only counted.
 
+import { firstBytesOf } from '../peers/web-peers.ts'
 import { DETAIL_WORDS } from '../table/change.ts'
 import { type Family, sizeOf } from '../table/family.ts'
 import { E_WEB_LEECHERS, T_LEECHERS } from '../table/layout.ts'
-import { SwarmRow } from './row.ts'
 import type { Store } from '../table/store.ts'
-import { firstBytesOf } from '../peers/web-peers.ts'
 import { PeerSelector } from './peer-selection.ts'
+import { SwarmRow } from './row.ts'
 
 /** Maximum number of peers read from a swarm. */
 const MAX_PEERS = 1000
@@ -19,7 +19,10 @@ export type SwarmPeer = {
   /** Address (4 or 16 bytes) and port in network order, or the peer_id of a WebSocket peer. */
   readonly bytes: Uint8Array<ArrayBuffer>
   readonly seeder: boolean
-  /** The twelve detail words of a change record (tracker/swarm/table/change.ts). Null if the cluster stores no details. */
+  /**
+   * The twelve detail words of a change record (tracker/swarm/table/change.ts). Null if the cluster stores no
+   * details.
+   */
   readonly details: Int32Array<ArrayBuffer> | null
 }
 

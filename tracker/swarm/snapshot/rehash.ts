@@ -1,10 +1,13 @@
-// Rebuilds every hash structure when a cluster switches to the keyed hash (tracker/swarm/table/hashing.ts). One log entry does
-// all of it, deterministically on every member. Readers keep running: each swarm is rebuilt under its
-// seqlock, and the index, the access lists and the cluster version switch together. A million peers take
-// about half a second (docs/decisions/0010-keyed-tables.md).
+// Rebuilds every hash structure when a cluster switches to the keyed hash (tracker/swarm/table/hashing.ts).
+// One log entry does all of it, deterministically on every member. Readers keep running: each swarm is
+// rebuilt under its seqlock, and the index, the access lists and the cluster version switch together. A
+// million peers take about half a second (docs/decisions/0010-keyed-tables.md).
 
-import { rehashAccessTable } from '../table/access.ts'
 import type { HashKey } from '../entries/entry.ts'
+import { countPairs, indexTags } from '../peers/dual-stack.ts'
+import type { Table } from '../peers/table.ts'
+import { rehashIndex } from '../peers/torrent-index.ts'
+import { rehashAccessTable } from '../table/access.ts'
 import { formOf } from '../table/family.ts'
 import {
   C_CLUSTER_VERSION,
@@ -20,9 +23,6 @@ import {
   TAGGED,
 } from '../table/layout.ts'
 import { WHOLE } from '../table/pages.ts'
-import type { Table } from '../peers/table.ts'
-import { rehashIndex } from '../peers/torrent-index.ts'
-import { countPairs, indexTags } from '../peers/dual-stack.ts'
 
 export function rehash(table: Table, level: number, key: HashKey): void {
   const { store } = table

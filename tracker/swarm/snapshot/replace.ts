@@ -1,12 +1,16 @@
-// Replaces a table's swarms with those in restore chunks (restore-chunks.ts), in one log entry and identically on
-// every member. Readers keep running: each swarm is built beside the old one and swapped in under its
-// seqlock, so none is ever seen half built. Peer ages are relative to this cluster's clock. Peers that have
-// expired under its settings and torrents that its access lists deny are skipped. No other state is changed.
+// Replaces a table's swarms with those in restore chunks (restore-chunks.ts), in one log entry and
+// identically on every member. Readers keep running: each swarm is built beside the old one and swapped in
+// under its seqlock, so none is ever seen half built. Peer ages are relative to this cluster's clock. Peers
+// that have expired under its settings and torrents that its access lists deny are skipped. No other state is
+// changed.
 
+import { rebuildTagState } from '../peers/dual-stack.ts'
+import { lifetimeBucketsOf } from '../peers/expiry.ts'
+import type { Table } from '../peers/table.ts'
+import { hasWeb } from '../peers/web-peers.ts'
 import { allowed } from '../table/access.ts'
 import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
 import { DETAIL_WORDS } from '../table/change.ts'
-import { lifetimeBucketsOf } from '../peers/expiry.ts'
 import type { Family } from '../table/family.ts'
 import {
   C_BUCKET,
@@ -26,9 +30,6 @@ import {
 } from '../table/layout.ts'
 import { freePublication, writePublication } from '../table/publications.ts'
 import { AGE, DETAILED, HEAD, MORE, peerWords, recordWords, SEEDS } from './restore-chunks.ts'
-import type { Table } from '../peers/table.ts'
-import { rebuildTagState } from '../peers/dual-stack.ts'
-import { hasWeb } from '../peers/web-peers.ts'
 
 /** First cluster version that supports restoring into a running cluster. */
 export const RESTORE_MIN_VERSION = 3

@@ -1,6 +1,6 @@
-// Tracks the restore chunks (restore-chunks.ts) that have been committed and wait for the entry that applies them.
-// The chunks stay in the Raft log. Only their indexes are kept here, plus the data of those that may not be
-// on disk yet. Snapshots include staged chunks, and a member restored from one keeps them in memory.
+// Tracks the restore chunks (restore-chunks.ts) that have been committed and wait for the entry that applies
+// them. The chunks stay in the Raft log. Only their indexes are kept here, plus the data of those that may
+// not be on disk yet. Snapshots include staged chunks, and a member restored from one keeps them in memory.
 // Out-of-order chunks are ignored, and an abandoned restore is dropped after a timeout in cluster time.
 
 import { ENTRY_WORDS } from '../entries/entry.ts'

@@ -1,7 +1,7 @@
 // The change record: one peer update as a fixed sequence of 32-bit words. Front ends build it, a ring carries
 // it to the replica thread, and the log stores it in compact form. Addresses, ports, hashes and IDs stay in
-// network byte order. tracker/swarm/queries/announce.ts classifies a record before it is logged, and tracker/swarm/machine/apply.ts applies it
-// afterwards.
+// network byte order. tracker/swarm/queries/announce.ts classifies a record before it is logged, and
+// tracker/swarm/machine/apply.ts applies it afterwards.
 //
 // Layout in the ring (RECORD_WORDS = 24, threads/ring.ts):
 //   word 0      kind (bits 0-2), flags (bits 3-9), port (bits 16-31)
@@ -40,7 +40,8 @@ export const IPV6 = 32
 /** Words 11-22 are present. */
 export const DETAILS = 64
 /**
- * The announce has event `started`. Used by front ends (`hasEvent`) and by passkey accounting (tracker/swarm/credentials/accounts.ts).
+ * The announce has event `started`. Used by front ends (`hasEvent`) and by passkey accounting
+ * (tracker/swarm/credentials/accounts.ts).
  */
 export const STARTED = 128
 /**

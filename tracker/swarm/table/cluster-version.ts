@@ -1,13 +1,13 @@
-// The cluster version (`level` in stored JSON) selects the rules by which the state machine applies the
-// log. It is replicated, never decreases, and is raised only once all members support the next one
+// The cluster version (`level` in stored JSON) selects the rules by which the state machine applies the log.
+// It is replicated, never decreases, and is raised only once all members support the next one
 // (docs/decisions/0009-levels.md). Members that run different releases therefore build identical tables from
 // the same log.
 //
 //   1  release 0.1.0
 //   2  tables hash all key bytes with a cluster secret (hashing.ts); a client that keeps its address
-//      and changes its port counts as moved (tracker/swarm/peers/table.ts)
+// and changes its port counts as moved (tracker/swarm/peers/table.ts)
 //   3  publications (tracker/swarm/table/publications.ts); restore into a running cluster (tracker/swarm/snapshot/restore-chunks.ts, tracker/swarm/snapshot/replace.ts);
-//      WebSocket peers (tracker/swarm/peers/web-peers.ts)
+// WebSocket peers (tracker/swarm/peers/web-peers.ts)
 //   4  credentials and their accounting (tracker/swarm/credentials/credentials.ts, tracker/swarm/credentials/accounts.ts); denied networks
 
 /** The highest cluster version that this release supports. */

@@ -27,16 +27,18 @@
 // Peer unit, in 16-bit elements, in `peers4` (12 bytes) and `peers6` (24 bytes): address (2 or 8), port (1),
 // time bucket of the last announce (1), tag (2).
 //
-// A WebSocket (WebRTC) peer uses an IPv6 unit (tracker/swarm/peers/web-peers.ts). The last 18 bytes of its peer_id replace
-// address and port. The first two bytes and one bit per owning replica (tracker/swarm/peers/socket-owners.ts) replace the tag.
+// A WebSocket (WebRTC) peer uses an IPv6 unit (tracker/swarm/peers/web-peers.ts). The last 18 bytes of its
+// peer_id replace address and port. The first two bytes and one bit per owning replica
+// (tracker/swarm/peers/socket-owners.ts) replace the tag.
 //
 // Tag unit (8 bytes), in `tags`: tag (2 elements), hash of the peer's address (2).
 //
 // Publication block (16 words), in `publications`: word 0 is the next block + 1. The first block has the
 // metadata in words 1-6 and then the name. Further blocks continue the name.
 //
-// For credential records (32 words) see tracker/swarm/credentials/credentials.ts, and for accounts (16 words) see tracker/swarm/credentials/accounts.ts. Every
-// cluster has both arrays, whichever release bootstrapped it.
+// For credential records (32 words) see tracker/swarm/credentials/credentials.ts, and for accounts (16 words)
+// see tracker/swarm/credentials/accounts.ts. Every cluster has both arrays, whichever release bootstrapped
+// it.
 
 export const RECORD = 16
 export const T_SEQUENCE = 5
@@ -155,8 +157,8 @@ export const C_BOOTSTRAP = 512
 /** The secret hash key, from cluster version 2 on: 4 words. */
 export const C_HASH_KEY = 520
 /**
- * Owner slots for WebSocket peers (tracker/swarm/peers/socket-owners.ts), 4 words each, followed by bit masks of the live and the ended
- * owners.
+ * Owner slots for WebSocket peers (tracker/swarm/peers/socket-owners.ts), 4 words each, followed by bit masks
+ * of the live and the ended owners.
  */
 export const C_SOCKET_OWNERS = 576
 export const MAX_SOCKET_OWNERS = 16
@@ -164,7 +166,10 @@ export const C_LIVE_OWNERS = 640
 export const C_ENDED_OWNERS = 641
 /** Number of stored WebSocket peers. */
 export const C_WEB_PEERS = 642
-/** Credential table state (tracker/swarm/credentials/credentials.ts): revision, high-water mark, free list, records in use. */
+/**
+ * Credential table state (tracker/swarm/credentials/credentials.ts): revision, high-water mark, free list,
+ * records in use.
+ */
 export const C_CREDENTIALS = 656
 /**
  * Generation of the passkey signing key. C_CREDENTIAL_KEYS holds that key, its predecessor and the secret for
@@ -173,7 +178,10 @@ export const C_CREDENTIALS = 656
 export const C_PASSKEY_GENERATION = 660
 export const C_CREDENTIAL_KEYS = 664
 export const CREDENTIAL_KEY_WORDS = 24
-/** Passkey account state (tracker/swarm/credentials/accounts.ts): high-water mark, free list, accounts in use, sweep cursor. */
+/**
+ * Passkey account state (tracker/swarm/credentials/accounts.ts): high-water mark, free list, accounts in use,
+ * sweep cursor.
+ */
 export const C_ACCOUNTS = 688
 /** Denied networks (networks.ts): four words. */
 export const C_NETWORKS = 692

@@ -14,7 +14,7 @@
 // member with a new ID.
 
 import type { Member } from '../../directory/directory.ts'
-import { MAX_VOTERS, largestOddUpTo } from '../../directory/voters.ts'
+import { largestOddUpTo, MAX_VOTERS } from '../../directory/voters.ts'
 
 /**
  * A replica's identity, stored in the log's identity record. Its IDs and name are fixed once it is a member.
@@ -122,7 +122,9 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
       )
     return { kind: 'join', clusterId: first.id, contact: first.who }
   }
-  const wrongKey = [...probeResults].filter(([, a]) => a.kind === 'wrong key').map(([peerName]) => `"${peerName}"`)
+  const wrongKey = [...probeResults]
+    .filter(([, a]) => a.kind === 'wrong key')
+    .map(([peerName]) => `"${peerName}"`)
   if (wrongKey.length > 0)
     return wait(
       `${wrongKey.join(', ')}: different network key. All replicas need the same --network-key-file`,
@@ -162,7 +164,11 @@ const maxClusterVersionOf = (a: ProbeResult | undefined): number => (a?.kind ===
  * Returns an error if a replica has an unexpected name or member list, or null. Different lists could create
  * two clusters.
  */
-const findMismatch = (peerName: string, mine: readonly string[], a: ProbeResult | undefined): string | null => {
+const findMismatch = (
+  peerName: string,
+  mine: readonly string[],
+  a: ProbeResult | undefined,
+): string | null => {
   if (a === undefined || (a.kind !== 'empty' && a.kind !== 'forming')) return null
   if (a.name !== undefined && a.name !== peerName)
     return `the replica at the address of "${peerName}" is named "${a.name}": correct --initial-members or --name`
@@ -297,8 +303,8 @@ export class IdentityTooNew extends Error {
 export const encodeIdentity = (identity: Identity): Uint8Array => Buffer.from(JSON.stringify(identity))
 
 /**
- * Decodes an identity. Throws IdentityTooNew if its version is above `clusterVersion`, the highest that this program
- * supports.
+ * Decodes an identity. Throws IdentityTooNew if its version is above `clusterVersion`, the highest that this
+ * program supports.
  */
 export const decodeIdentity = (bytes: Uint8Array, clusterVersion: number): Identity => {
   const identity = JSON.parse(Buffer.from(bytes).toString()) as Identity

@@ -1,8 +1,9 @@
 // Runs a replica's bootstrap: queries the other replicas, forms a new cluster with them or joins theirs, and
-// responds to their queries meanwhile. decide.ts decides each step. This module executes it, and persists each
-// result before telling any other replica. The caller opens the front ends only after the bootstrap record is
-// applied.
+// responds to their queries meanwhile. decide.ts decides each step. This module executes it, and persists
+// each result before telling any other replica. The caller opens the front ends only after the bootstrap
+// record is applied.
 
+import { type Directory, directoryOf } from '../../directory/directory.ts'
 import { initializeLog } from '../../log/initialize.ts'
 import type { LogStore } from '../../log/log.ts'
 import {
@@ -24,7 +25,6 @@ import {
   type MembershipQuery,
   type MembershipResponse,
 } from './messages.ts'
-import { type Directory, directoryOf } from '../../directory/directory.ts'
 
 /** Interval between rounds of queries. */
 const ROUND_MS = 500
@@ -150,8 +150,8 @@ export class Bootstrap {
   }
 
   /**
-   * Skips `--restore-from`, because an existing cluster will supply the state. Fails if an earlier restore was
-   * interrupted.
+   * Skips `--restore-from`, because an existing cluster will supply the state. Fails if an earlier restore
+   * was interrupted.
    */
   private skipRestore({ file }: RestoreStep): void {
     if (this.restoreInterrupted)
@@ -176,7 +176,12 @@ export class Bootstrap {
   }
 
   private async reply(query: MembershipQuery | null): Promise<MembershipResponse> {
-    if (query === null) return { is: 'refused', sentence: 'the membership request is malformed or from an unsupported version', final: true }
+    if (query === null)
+      return {
+        is: 'refused',
+        sentence: 'the membership request is malformed or from an unsupported version',
+        final: true,
+      }
     if (query.ask === 'pledge') {
       const incompatibility = this.options.checkCompatibility(query.pledge.birth)
       if (incompatibility !== null)
@@ -218,7 +223,9 @@ export class Bootstrap {
       identity,
       name: this.options.name,
       initialMembers: this.names(),
-      joinOnly: this.options.join !== null || (this.options.initialMembers.length === 0 && this.seedAddresses() !== null),
+      joinOnly:
+        this.options.join !== null ||
+        (this.options.initialMembers.length === 0 && this.seedAddresses() !== null),
     }
   }
 
@@ -226,7 +233,8 @@ export class Bootstrap {
     await this.writing
     const targets = new Map<string, string>()
     if (this.identity === null) {
-      for (const m of this.options.initialMembers) if (m.name !== this.options.name) targets.set(m.name, m.address)
+      for (const m of this.options.initialMembers)
+        if (m.name !== this.options.name) targets.set(m.name, m.address)
       const named = new Set(this.options.initialMembers.map((m) => m.address))
       for (const address of [...(this.options.join ?? []), ...(this.seedAddresses() ?? [])])
         if (address !== this.options.address && !named.has(address)) targets.set(address, address)
@@ -255,7 +263,9 @@ export class Bootstrap {
     query: MembershipQuery,
   ): Promise<MembershipResponse | { silent: ProbeResult }> {
     try {
-      const response = decodeMembershipResponse(await this.options.query(address, encodeMembershipQuery(query)))
+      const response = decodeMembershipResponse(
+        await this.options.query(address, encodeMembershipQuery(query)),
+      )
       return response ?? { silent: { kind: 'silent', reason: 'malformed response' } }
     } catch (error) {
       const { wrongKey, certificate } = error as { wrongKey?: unknown; certificate?: unknown }
@@ -274,7 +284,9 @@ export class Bootstrap {
     const hex = (): string => (options.randomWord() >>> 0).toString(16).padStart(8, '0')
     const clusterId = hex() + hex() + hex() + hex()
     const address = (name: string): string | undefined =>
-      name === options.name && options.address !== '' ? options.address : options.initialMembers.find((m) => m.name === name)?.address
+      name === options.name && options.address !== ''
+        ? options.address
+        : options.initialMembers.find((m) => m.name === name)?.address
     const initialMembers = assignInitialMembers(members, address, () => this.memberId())
     const me = initialMembers.find((m) => m.name === options.name)!
     const identity: Identity = {
@@ -312,7 +324,8 @@ export class Bootstrap {
    */
   private async prepareJoin(contact: string): Promise<boolean> {
     const { options } = this
-    if (options.address === '') throw new BootstrapError('cannot join a cluster without an address that the other replicas can reach')
+    if (options.address === '')
+      throw new BootstrapError('cannot join a cluster without an address that the other replicas can reach')
     const address = options.initialMembers.find((m) => m.name === contact)?.address ?? contact
     const who = await this.query(address)
     if (who.kind !== 'member') return false

@@ -31,8 +31,8 @@ const MARK_RESOLUTION_MS = 50
 
 type Part = { readonly producer: number; readonly first: number; readonly count: number }
 /**
- * A batch that was handed to the member and awaits commit. `reported` is true once its producers have received
- * their final outcome.
+ * A batch that was handed to the member and awaits commit. `reported` is true once its producers have
+ * received their final outcome.
  */
 export type PendingRingBatch = {
   readonly parts: readonly Part[]
@@ -80,8 +80,8 @@ export class RingFeed implements Feed<PendingRingBatch> {
   private lastMs = Number.NEGATIVE_INFINITY
   private refreshDueMs = Number.POSITIVE_INFINITY
   /**
-   * Number of committed batches that contained changes. `commitLatencySumMs` sums the latency of each one's oldest
-   * change.
+   * Number of committed batches that contained changes. `commitLatencySumMs` sums the latency of each one's
+   * oldest change.
    */
   committedBatches = 0
   commitLatencySumMs = 0
@@ -189,8 +189,8 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 
   /**
-   * Called when the state machine has applied one producer's part of a batch. The next `publishOutcomes` publishes the
-   * outcome.
+   * Called when the state machine has applied one producer's part of a batch. The next `publishOutcomes`
+   * publishes the outcome.
    */
   onPartApplied(member: number, incarnation: number, producer: number, first: number, count: number): void {
     if (member !== this.options.member || incarnation !== this.options.incarnation) return

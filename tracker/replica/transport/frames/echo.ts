@@ -32,15 +32,17 @@ export class Echoes {
   }
 
   /**
-   * Records a frame's timestamps. For a Raft message, first step it and call `setTerm`. `isLeader` is true if this
-   * member is the leader, which echoes any frame of its term. A follower echoes only appends and heartbeats.
+   * Records a frame's timestamps. For a Raft message, first step it and call `setTerm`. `isLeader` is true if
+   * this member is the leader, which echoes any frame of its term. A follower echoes only appends and
+   * heartbeats.
    */
   recordFrame(frame: Frame, isLeader: boolean): void {
     if (frame.term !== this.current) return
     if (frame.echoMs > (this.echoed.get(frame.from) ?? Number.NEGATIVE_INFINITY))
       this.echoed.set(frame.from, frame.echoMs)
     if (!isLeader && !restartsElectionTimer(frame)) return
-    if (frame.sentUs > (this.timestampsToEcho.get(frame.from) ?? -1)) this.timestampsToEcho.set(frame.from, frame.sentUs)
+    if (frame.sentUs > (this.timestampsToEcho.get(frame.from) ?? -1))
+      this.timestampsToEcho.set(frame.from, frame.sentUs)
   }
 
   /** Returns the timestamp to echo in a frame to `member`, or -1 if there is none. */

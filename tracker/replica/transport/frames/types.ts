@@ -1,6 +1,6 @@
-// The transport interfaces between replicas, implemented by tracker/replica/transport/tcp.ts and by the simulator. Raft messages may be
-// lost, duplicated and reordered. Batches keep their order on a connection and are never lost silently:
-// either `sendBatch` returns false or `down` is called.
+// The transport interfaces between replicas, implemented by tracker/replica/transport/tcp.ts and by the
+// simulator. Raft messages may be lost, duplicated and reordered. Batches keep their order on a connection
+// and are never lost silently: either `sendBatch` returns false or `down` is called.
 
 import type { Frame, Stamp } from './frame.ts'
 import type { Hello, IncarnationInfo, Rejection } from './frame-body.ts'
@@ -215,8 +215,8 @@ export interface ClusterTransport extends Transport {
   /** Sends a numbered batch to the current leader. Returns false if it was not sent and must be retried. */
   sendBatch(group: number, to: number, incarnation: number, number: number, section: Uint8Array): boolean
   /**
-   * Sends the leader's verdict on a batch from `to` (NOTICE_REJECTED or NOTICE_ACCEPTED). It can be lost if the
-   * connection fails.
+   * Sends the leader's verdict on a batch from `to` (NOTICE_REJECTED or NOTICE_ACCEPTED). It can be lost if
+   * the connection fails.
    */
   sendNotice(group: number, to: number, incarnation: number, number: number, verdict: number): void
   /**
