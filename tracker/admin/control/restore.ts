@@ -1,7 +1,7 @@
-// Restores a backup into a running cluster, driven by the leader. The chunks are
-// committed to the log one by one, and a final entry activates them (swarm/snapshot/replace.ts). Both kinds of entry
-// are idempotent, so they can be proposed again. A non-empty table is replaced only if the caller names the
-// cluster ID. Malformed chunks and concurrent restores are rejected.
+// Restores a backup into a running cluster, driven by the leader. The chunks are committed to the log one by
+// one, and a final entry activates them (swarm/snapshot/replace.ts). Both kinds of entry are idempotent, so
+// they can be proposed again. A non-empty table is replaced only if the caller names the cluster ID.
+// Malformed chunks and concurrent restores are rejected.
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'

@@ -1,6 +1,7 @@
 // The control API server. It serves HTTP/1.1 and HTTP/2, with or without TLS, on one port and detects the
 // protocol from the first bytes. Unauthenticated connections are limited in number and lifetime
-// (handshake-limits.ts) and authenticated ones have their own slots, so a client with a token can always connect.
+// (handshake-limits.ts) and authenticated ones have their own slots, so a client with a token can always
+// connect.
 //
 // Requests need a valid token (tracker/admin/auth/guard.ts) with a sufficient role
 // (tracker/admin/auth/roles.ts). Body size and duration are limited, and a connection with a request in

@@ -1,6 +1,6 @@
-// The sidecar's connection to the local replica's proxy port (tracker/frontend/udp/protocol/proxied.ts). Each request gets a
-// PROXY v2 header with its source, destination and arrival time. The SPP header of the response repeats the
-// addresses, so no state is kept here. Datagrams from any other sender are ignored.
+// The sidecar's connection to the local replica's proxy port (tracker/frontend/udp/protocol/proxied.ts). Each
+// request gets a PROXY v2 header with its source, destination and arrival time. The SPP header of the
+// response repeats the addresses, so no state is kept here. Datagrams from any other sender are ignored.
 
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import {

@@ -151,7 +151,9 @@ async function startCore(options: RunOptions, { controlListener }: BaseServices,
   return { lists, control, main, replica, httpPort, store, shared, udp }
 }
 
-/** Starts periodic backups, metrics, status, probes and the once-per-second tick. Collects startup warnings. */
+/**
+ * Starts periodic backups, metrics, status, probes and the once-per-second tick. Collects startup warnings.
+ */
 function startReporting(options: RunOptions, base: BaseServices, core: Core, stops: Stops) {
   const { setup, version, log } = options
   const { config, sources } = setup

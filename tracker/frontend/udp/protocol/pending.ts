@@ -35,7 +35,8 @@ export class PendingCommits {
 
   /**
    * `slots` is the size of the change ring, a power of two. `first` is the ring's next sequence number.
-   * `routeWords` is the size of the proxy route that is saved with each endpoint (tracker/frontend/udp/socket/slots.ts).
+   * `routeWords` is the size of the proxy route that is saved with each endpoint
+   * (tracker/frontend/udp/socket/slots.ts).
    */
   constructor(slots: number, first: number, routeWords = 0) {
     this.endpointWords = ENDPOINT_WORDS + routeWords

@@ -1,5 +1,5 @@
-// Passes the announces that a UDP worker is about to process to the prefetcher (swarm/machine/prefetch.ts). They
-// are either received datagrams or committed changes. Announces that were not prefetched are processed
+// Passes the announces that a UDP worker is about to process to the prefetcher (swarm/machine/prefetch.ts).
+// They are either received datagrams or committed changes. Announces that were not prefetched are processed
 // normally.
 
 import * as wire from '@skep/wire/tracker/udp-tracker.ts'
