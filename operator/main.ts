@@ -63,7 +63,7 @@ const JOBS: Readonly<Record<string, () => Promise<(args: string[]) => Promise<nu
 async function operate(config: OperatorConfig): Promise<number> {
   const log = openLogger({ level: config.logLevel, format: 'json', name: 'operator' })
   const stop = new AbortController()
-  const why = onSignals(stop, log)
+  const stopReason = onSignals(stop, log)
   let kube: Kube
   try {
     kube = openKube()
@@ -120,7 +120,7 @@ async function operate(config: OperatorConfig): Promise<number> {
   // After losing the Lease, exit immediately without waiting.
   if (code === OK) await Promise.race([watching, sleep(STOP_MS)])
   server?.close()
-  log.info({ why: why() }, 'stopped')
+  log.info({ reason: stopReason() }, 'stopped')
   return code
 }
 
@@ -266,15 +266,15 @@ const listen = async (
  * immediately. Returns a getter for the stop reason.
  */
 const onSignals = (stop: AbortController, log: Logger): (() => string) => {
-  let why = 'no work left'
+  let reason = 'no work left'
   for (const signal of ['SIGTERM', 'SIGINT'] as const)
     process.on(signal, () => {
       if (stop.signal.aborted) process.exit(FAILURE)
-      why = signal
+      reason = signal
       log.info({ signal }, 'stopping')
       stop.abort()
     })
-  return () => why
+  return () => reason
 }
 
 const ownVersion = (): string =>

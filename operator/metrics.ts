@@ -64,7 +64,7 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
   const size = new Gauge({
     name: 'skep_cluster_replicas',
     help: 'Replica counts of a TrackerCluster: desired, current, ready and voters.',
-    labelNames: ['cluster', 'what'],
+    labelNames: ['cluster', 'state'],
     registers,
   })
   const leader = new Gauge({
@@ -84,12 +84,12 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
       setConditionGauges(condition, cluster, plan.conditions)
       const { desiredReplicas, replicas, readyReplicas, voters } = plan.status
       const counts = { desired: desiredReplicas, current: replicas, ready: readyReplicas, voters }
-      for (const [what, n] of Object.entries(counts)) size.set({ cluster, what }, n ?? 0)
+      for (const [state, n] of Object.entries(counts)) size.set({ cluster, state }, n ?? 0)
     },
     setLeader: (isLeader) => leader.set(isLeader ? 1 : 0),
     removeCluster(cluster) {
       for (const type of CONDITION_TYPES) condition.remove({ cluster, type })
-      for (const what of ['desired', 'current', 'ready', 'voters']) size.remove({ cluster, what })
+      for (const state of ['desired', 'current', 'ready', 'voters']) size.remove({ cluster, state })
     },
     text: () => registry.metrics(),
   }

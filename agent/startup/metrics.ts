@@ -30,8 +30,8 @@ const DHT_REJECT_REASONS = [
 ] as const
 
 const TOTALS: readonly (readonly [name: string, help: string, total: keyof Totals])[] = [
-  ['skep_agent_down_bytes_total', 'Payload bytes downloaded', 'down'],
-  ['skep_agent_up_bytes_total', 'Payload bytes uploaded', 'up'],
+  ['skep_agent_downloaded_bytes_total', 'Payload bytes downloaded', 'down'],
+  ['skep_agent_uploaded_bytes_total', 'Payload bytes uploaded', 'up'],
   ['skep_agent_wasted_bytes_total', 'Downloaded bytes that were corrupt or duplicate', 'wastedBytes'],
   ['skep_agent_failed_pieces_total', 'Pieces that failed the hash check', 'failedPieces'],
   ['skep_agent_banned_peers_total', 'Peers banned for corrupt data or protocol violations', 'bannedPeers'],

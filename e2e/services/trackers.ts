@@ -33,7 +33,7 @@ const tokenOf = (dataDir: string): string =>
 
 export async function serve(folder: string): Promise<RunningTracker> {
   const program = start(folder, 'tracker', '--log-format=json', '--peer-details=on')
-  const found = await program.waitForLog(/^.*"msg":"answering".*$/m, READY_MS)
+  const found = await program.waitForLog(/^.*"msg":"serving".*$/m, READY_MS)
   const { http, control } = JSON.parse(found[0]) as { http: number; control: number }
   const dataDir = join(folder, 'data')
   return {

@@ -13,8 +13,8 @@ import { test } from 'node:test'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import type { MemberAddress } from '../api/clients.ts'
-import { controlClients, liveMembers, rateOf } from './members.ts'
 import { liveAccessLists } from './access-lists.ts'
+import { controlClients, liveMembers, rateOf } from './members.ts'
 
 const SKEP = resolve(import.meta.dirname, '../../skep.ts')
 const OLD = 'o'.repeat(40)
@@ -65,7 +65,7 @@ test('reads status and changes lists and settings through a replica control API'
     await once(replica, 'close')
     rmSync(folder, { recursive: true })
   })
-  for await (const line of createInterface({ input: replica.stdout })) if (line.includes('answering')) break
+  for await (const line of createInterface({ input: replica.stdout })) if (line.includes('serving')) break
   let keys: readonly string[] = [OLD]
   let certificates: readonly string[] = [cert]
   const clients = controlClients(() => ({ keys, certificates }))

@@ -12,11 +12,11 @@ import type { TrackerCluster } from '../api/types.ts'
  */
 export type Finding = {
   /** Pod name. Absent if the finding applies to the whole cluster. */
-  readonly where?: string
+  readonly pod?: string
   readonly verdict: 'good' | 'fair' | 'bad'
-  readonly what: string
+  readonly message: string
   /** How to fix the problem, or an empty string. */
-  readonly mend: string
+  readonly fix: string
 }
 
 /** The cluster's objects. A list is null if it could not be read. */
@@ -34,9 +34,9 @@ const MAX_NORMAL_RESTARTS = 3
 /** If a cluster has no status this long after its creation, no operator is running. */
 const OPERATOR_TIMEOUT_MS = 120_000
 
-const good = (what: string): Finding => ({ verdict: 'good', what, mend: '' })
-const fair = (what: string, mend: string): Finding => ({ verdict: 'fair', what, mend })
-const bad = (what: string, mend: string): Finding => ({ verdict: 'bad', what, mend })
+const good = (message: string): Finding => ({ verdict: 'good', message, fix: '' })
+const fair = (message: string, fix: string): Finding => ({ verdict: 'fair', message, fix })
+const bad = (message: string, fix: string): Finding => ({ verdict: 'bad', message, fix })
 
 export const examine = (seen: ClusterObjects, nowMs: number): Finding[] => [
   ...operator(seen.cluster, nowMs),
@@ -50,17 +50,17 @@ export const examine = (seen: ClusterObjects, nowMs: number): Finding[] => [
 ]
 
 function operator({ metadata, status }: TrackerCluster, nowMs: number): Finding[] {
-  const mend =
+  const fix =
     'check the operator pods and their logs: kubectl get pods -A -l app.kubernetes.io/name=skep-operator'
   if (status?.observedGeneration === undefined) {
     const ageMs = nowMs - Date.parse(metadata.creationTimestamp ?? '')
     return ageMs > OPERATOR_TIMEOUT_MS
-      ? [bad('no operator has reconciled this cluster', mend)]
+      ? [bad('no operator has reconciled this cluster', fix)]
       : [fair('the cluster was just created', '')]
   }
   return status.observedGeneration === metadata.generation
     ? [good('the operator has observed the current spec')]
-    : [fair('the operator has not observed the latest spec change', mend)]
+    : [fair('the operator has not observed the latest spec change', fix)]
 }
 
 /** Conditions that are healthy when False. */
@@ -173,7 +173,7 @@ function pods({ cluster, pods }: ClusterObjects): Finding[] {
 }
 
 function pod(object: KubeObject): Finding[] {
-  const where = object.metadata.name
+  const name = object.metadata.name
   const { phase, conditions: list, containerStatuses } = (object.status ?? {}) as PodStatus
   const container = containerStatuses?.find((c) => c.name === 'tracker')
   const other = containerStatuses?.find((c) => c !== container && !c.ready)
@@ -182,7 +182,7 @@ function pod(object: KubeObject): Finding[] {
   if (scheduled?.status === 'False')
     return [
       {
-        where,
+        pod: name,
         ...bad(
           `cannot be scheduled: ${scheduled.message ?? ''}`,
           'check node capacity, volume zones and taints',
@@ -191,15 +191,18 @@ function pod(object: KubeObject): Finding[] {
     ]
   if (waiting !== undefined)
     return [
-      { where, ...bad(`${waiting.reason ?? 'waits'}: ${waiting.message ?? ''}`, `kubectl logs -p ${where}`) },
+      {
+        pod: name,
+        ...bad(`${waiting.reason ?? 'waits'}: ${waiting.message ?? ''}`, `kubectl logs -p ${name}`),
+      },
     ]
   if (container?.ready === true && other !== undefined)
     return [
       {
-        where,
+        pod: name,
         ...bad(
           `container ${other.name} is not running, so the replica is excluded from its Services`,
-          `kubectl logs ${where} -c ${other.name}`,
+          `kubectl logs ${name} -c ${other.name}`,
         ),
       },
     ]
@@ -209,17 +212,17 @@ function pod(object: KubeObject): Finding[] {
     restarts > MAX_NORMAL_RESTARTS
       ? [
           {
-            where,
+            pod: name,
             ...fair(
               `restarted ${counted(restarts, 'time')}; last termination: ${last?.reason ?? last?.exitCode ?? '?'}`,
-              `kubectl logs -p ${where}`,
+              `kubectl logs -p ${name}`,
             ),
           },
         ]
       : []
   return container?.ready === true
-    ? [{ where, ...good(`ready, ${container.image}`) }, ...often]
-    : [{ where, ...fair(`not ready (${phase ?? '?'})`, `kubectl logs ${where}`) }, ...often]
+    ? [{ pod: name, ...good(`ready, ${container.image}`) }, ...often]
+    : [{ pod: name, ...fair(`not ready (${phase ?? '?'})`, `kubectl logs ${name}`) }, ...often]
 }
 
 function claims({ claims }: ClusterObjects): Finding[] {

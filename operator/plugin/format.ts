@@ -11,7 +11,7 @@ import type { Finding } from './doctor.ts'
 export type EventEntry = {
   readonly at: string
   readonly source: string
-  readonly what: string
+  readonly reason: string
   readonly message: string
 }
 
@@ -128,12 +128,12 @@ function serviceRow({ metadata, spec, status }: KubeObject): string[][] {
 export const eventLines = (entries: readonly EventEntry[]): string =>
   entries.length === 0
     ? 'no events\n'
-    : `${table(entries.map(({ at, source, what, message: text }) => [at.slice(0, 19), source, what, text])).join('\n')}\n`
+    : `${table(entries.map(({ at, source, reason, message }) => [at.slice(0, 19), source, reason, message])).join('\n')}\n`
 
 export function findingLines(findings: readonly Finding[]): string {
-  const lines = findings.flatMap(({ where, verdict, what, mend }) => [
-    `${MARKS[verdict]}  ${where === undefined ? '' : `${where}: `}${what}`,
-    ...(mend === '' ? [] : [`      -> ${mend}`]),
+  const lines = findings.flatMap(({ pod, verdict, message, fix }) => [
+    `${MARKS[verdict]}  ${pod === undefined ? '' : `${pod}: `}${message}`,
+    ...(fix === '' ? [] : [`      -> ${fix}`]),
   ])
   const count = (verdict: Finding['verdict']): number => findings.filter((f) => f.verdict === verdict).length
   return `${lines.join('\n')}\n\n${count('good')} ok, ${count('fair')} fair, ${count('bad')} bad\n`

@@ -202,15 +202,20 @@ test('events merges Kubernetes and Raft events by time and omits unrelated objec
   assert.match(silent.out, /Grown/)
 })
 
+test('doctor reads the findings of a 0.4.0 replica', async () => {
+  const inPods = (): string => '[{"verdict":"fair","what":"small buffers","mend":"sysctl"}]'
+  assert.match((await runPlugin(['doctor'], { inPods })).out, /hive-0: small buffers\n {6}-> sysctl/)
+})
+
 test('doctor passes for a healthy cluster and includes the findings of each pod', async () => {
   const inPods = (pod: string): string =>
-    JSON.stringify([{ verdict: 'fair', what: `buffers of ${pod}`, mend: 'sysctl' }])
+    JSON.stringify([{ verdict: 'fair', message: `buffers of ${pod}`, fix: 'sysctl' }])
   const { code, out } = await runPlugin(['doctor'], { inPods })
   assert.equal(code, 0, out)
   assert.match(out, /fair {2}hive-0: buffers of hive-0\n {6}-> sysctl/)
   assert.match(out, /9 ok, 2 fair, 0 bad/)
   assert.equal(
-    (await runPlugin(['doctor'], { inPods: () => '[{"verdict":"bad","what":"w","mend":""}]' })).code,
+    (await runPlugin(['doctor'], { inPods: () => '[{"verdict":"bad","message":"m","fix":""}]' })).code,
     1,
   )
 })
@@ -258,7 +263,7 @@ for (const [name, change, text] of PROBLEMS)
   test(`doctor detects a problem: ${name}`, () => {
     const found = examine({ ...HEALTHY, ...change }, NOW).filter((f) => f.verdict !== 'good')
     assert.ok(
-      found.some((f) => text.test(f.what)),
+      found.some((f) => text.test(f.message)),
       JSON.stringify(found),
     )
   })

@@ -162,7 +162,7 @@ async function kubeEvents(call: Call, { metadata }: TrackerCluster): Promise<Eve
         e.eventTime ??
         e.metadata.creationTimestamp,
       source: `${e.regarding?.kind ?? ''}/${e.regarding?.name ?? ''}`,
-      what: e.reason,
+      reason: e.reason,
       message: `${e.note ?? ''}${e.series === undefined ? '' : ` (${e.series.count} times)`}`,
     }))
 }
@@ -173,7 +173,7 @@ async function raftEvents(call: Call, cluster: TrackerCluster): Promise<EventEnt
     .filter((l) => l !== '')
   return lines.map((line) => {
     const { at, kind, memberName, detail } = JSON.parse(line) as Record<string, string>
-    return { at: at ?? '', source: memberName ?? '', what: kind ?? '', message: detail ?? '' }
+    return { at: at ?? '', source: memberName ?? '', reason: kind ?? '', message: detail ?? '' }
   })
 }
 
@@ -185,6 +185,11 @@ async function transfer(call: Call): Promise<number> {
   return OK
 }
 
+/**
+ * A finding from `skep ctl doctor --json`. Version 0.4.0 prints `what` and `mend` for `message` and `fix`.
+ */
+type ReplicaFinding = Pick<Finding, 'verdict'> & Partial<Record<'message' | 'fix' | 'what' | 'mend', string>>
+
 async function doctor(call: Call): Promise<number> {
   const cluster = await resolveCluster(call)
   const found = examine(await fetchObjects(call, cluster), call.nowMs())
@@ -195,15 +200,20 @@ async function doctor(call: Call): Promise<number> {
       try {
         // `skep ctl doctor` exits with 1 if it finds a problem, but its output is still needed.
         const text = await inPod(call, { pod, namespace }, ['doctor', '--json'], true)
-        return (JSON.parse(text) as Finding[]).map((f) => ({ ...f, where: pod }))
+        return (JSON.parse(text) as ReplicaFinding[]).map((f) => ({
+          pod,
+          verdict: f.verdict,
+          message: f.message ?? f.what ?? '',
+          fix: f.fix ?? f.mend ?? '',
+        }))
       } catch (error) {
-        const why = (error as Error).message.trim().split('\n').at(-1)
+        const reason = (error as Error).message.trim().split('\n').at(-1)
         return [
           {
-            where: pod,
+            pod,
             verdict: 'bad',
-            what: `failed to run skep ctl doctor: ${why}`,
-            mend: `kubectl logs ${pod}`,
+            message: `failed to run skep ctl doctor: ${reason}`,
+            fix: `kubectl logs ${pod}`,
           },
         ]
       }

@@ -5,25 +5,25 @@
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { Code } from '@connectrpc/connect'
-import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
-import { printErrorLines, describeFileError } from '@skep/cli/errors.ts'
+import { describeFileError, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
-import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
+import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMetainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { PublishResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { announceUrls } from './swarms/announce-urls.ts'
+import { CallError, FailoverClient } from './swarms/api-client.ts'
 import {
   addConnectionFlags,
   authenticatedClient,
   type ConnectionOptions,
   connectionOptionsOf,
 } from './swarms/connection-options.ts'
-import { matchesPublication, publishedText, publishRequest } from './swarms/publication.ts'
-import { CallError, FailoverClient } from './swarms/api-client.ts'
 import { swarmJson } from './swarms/json.ts'
+import { matchesPublication, publishedText, publishRequest } from './swarms/publication.ts'
 
 /** Default listen port of BitTorrent clients. */
 const DEFAULT_PEER_PORT = 6881
@@ -70,7 +70,8 @@ export async function publishCommand(args: string[]): Promise<number> {
   addFlagAliases(command, ALIASES.publish).parse(args, { from: 'user' })
   for (const warning of flagWarnings(command)) printErrorLines(warning)
   const options = command.opts<Options>()
-  if (command.args.length > MAX_FILES) throw new UsageError(`at most ${MAX_FILES} files can be published at once`)
+  if (command.args.length > MAX_FILES)
+    throw new UsageError(`at most ${MAX_FILES} files can be published at once`)
   const outcomes: Outcome[] = []
   try {
     const publisher = await openPublisher(connectionOptionsOf(command, process.env), options)
@@ -169,7 +170,13 @@ async function publishFile(
       const request = { ...publishRequest(metainfo, infoHash, port), passkey }
       const response = await publish(request)
       const matchesRequest = matchesPublication(request, response.publication!)
-      results.push({ file, ...swarmJson({ ...response, infoHash }), known: response.known, asSaid: matchesRequest, magnet })
+      results.push({
+        file,
+        ...swarmJson({ ...response, infoHash }),
+        known: response.known,
+        matchesRequest,
+        magnet,
+      })
       const { summary, swarm, seeder } = publishedText(request, response)
       for (const line of [summary, seeder, swarm]) if (!lines.includes(line)) lines.push(line)
     }

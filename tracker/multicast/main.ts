@@ -33,7 +33,7 @@ export async function multicastCommand(args: string[]): Promise<number> {
       proxyServer.stop()
       return await exitIfReadsHang(UNAVAILABLE)
     }
-    log.info({ why: await signals.first }, 'stopped')
+    log.info({ reason: await signals.first }, 'stopped')
     proxyServer.stop()
     return await exitIfReadsHang(OK)
   }
@@ -52,7 +52,7 @@ export async function multicastCommand(args: string[]): Promise<number> {
     await sidecar.stop()
     return await exitIfReadsHang(UNAVAILABLE)
   }
-  log.info({ why: await signals.first }, 'stopping')
+  log.info({ reason: await signals.first }, 'stopping')
   await Promise.race([sidecar.stop(), signals.second])
   log.info('stopped')
   return await exitIfReadsHang(OK)

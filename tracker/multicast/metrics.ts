@@ -46,7 +46,7 @@ export function multicastMetrics(stats: () => MulticastStats): Registry {
     },
   })
   new Gauge({
-    name: 'skep_multicast_neighbours',
+    name: 'skep_multicast_neighbors',
     help: 'Other replicas whose sidecars are visible, across all interfaces',
     registers,
     collect() {

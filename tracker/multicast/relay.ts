@@ -3,6 +3,7 @@
 // senders are dropped. The request path does not allocate.
 
 import type { Endpoint } from '@skep/cli/options/values.ts'
+import { isMapped, mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import {
   DISCOVERY_QUERY,
   DISCOVERY_QUERY_BYTES,
@@ -10,18 +11,17 @@ import {
   kindOf,
   NEIGHBOR,
 } from '@skep/wire/tracker/discovery.ts'
-import { isMapped, mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import { CONNECT, CONNECT_BYTES, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
+import { looksLikeRequest } from '../frontend/udp/protocol/request-queue.ts'
 import type { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
 import { Networks } from '../frontend/udp/socket/networks.ts'
 import { ADDRESS_WORDS, AF_INET, AF_INET6 } from '../frontend/udp/socket/slots.ts'
-import { looksLikeRequest } from '../frontend/udp/protocol/request-queue.ts'
-import { QueryRateLimiter } from './common/rate-limit.ts'
 import type { Counts } from './common/counters.ts'
 import type { Link } from './common/links.ts'
 import type { Presence } from './common/presence.ts'
-import { ageMs, type Clocks, openGroup, putEndpoint, SocketError } from './common/sockets.ts'
+import { QueryRateLimiter } from './common/rate-limit.ts'
 import { MAX_RESPONSE_BYTES, ReplicaUpstream } from './common/replica-connection.ts'
+import { ageMs, type Clocks, openGroup, putEndpoint, SocketError } from './common/sockets.ts'
 
 /** Destination port that marks a connect request sent on behalf of a discovery query. */
 const DISCOVERY_MARKER_PORT = 0
@@ -66,7 +66,8 @@ export class Relay {
     this.options = options
     const { link, replica, groups } = options
     this.link = link
-    if (groups.length === 0) throw new SocketError(`${link.name} has no address in the multicast group's IP family`)
+    if (groups.length === 0)
+      throw new SocketError(`${link.name} has no address in the multicast group's IP family`)
     const networks = link.addresses.map(({ address, prefix }) => `${address}/${prefix}`)
     this.onLink = new Networks([...networks, 'fe80::/10'])
     this.upstream = new ReplicaUpstream(replica)
@@ -74,7 +75,11 @@ export class Relay {
     this.groupSockets = groupSockets
     try {
       for (const at of groups)
-        groupSockets.push({ socket: openGroup(link, at, MAX_RESPONSE_BYTES), at, group: mappedAddress(at.host)! })
+        groupSockets.push({
+          socket: openGroup(link, at, MAX_RESPONSE_BYTES),
+          at,
+          group: mappedAddress(at.host)!,
+        })
     } catch (error) {
       this.close()
       throw error
@@ -107,7 +112,7 @@ export class Relay {
       const words = this.clientWords
       const age = ageMs(groupSocket.socket, i, clocks)
       if (!this.onLink.has(words[0]!, words[1]!, words[2]!, words[3]!)) counts.offLink++
-      else if (age < 0) counts.undated++
+      else if (age < 0) counts.unknownAge++
       else this.handleDatagram(groupSocket, i, clocks.monotonicMs - age)
     }
     counts.sendErrors += this.upstream.send()
@@ -131,11 +136,21 @@ export class Relay {
     const kind = kindOf(inbox.bytes, at, length)
     if (kind === DISCOVERY_QUERY) this.onQuery(groupSocket, i, length, arrivedMs)
     else if (kind === NEIGHBOR) {
-      if (presence.receive(inbox.bytes.slice(at, at + length), arrivedMs)) this.options.onUnknownNeighbor(this)
+      if (presence.receive(inbox.bytes.slice(at, at + length), arrivedMs))
+        this.options.onUnknownNeighbor(this)
     } else if (!looksLikeRequest(inbox, i)) counts.malformed++
     else {
       const port = portAt(inbox.from, i * ADDRESS_WORDS)
-      this.upstream.enqueue(this.client, port, groupSocket.group, groupSocket.at.port, arrivedMs, inbox.bytes, at, length)
+      this.upstream.enqueue(
+        this.client,
+        port,
+        groupSocket.group,
+        groupSocket.at.port,
+        arrivedMs,
+        inbox.bytes,
+        at,
+        length,
+      )
       counts.forwarded++
     }
   }
@@ -180,7 +195,7 @@ export class Relay {
       const head = this.upstream.read(i, clocks.monotonicMs)
       const at = i * inbox.strideWords * 4
       const length = inbox.lengths[i * 16 + 14]!
-      if (head === 0) counts.notOfReplica++
+      if (head === 0) counts.unexpectedReplies++
       else if (silent) onReplicaResponding()
       if (head === 0 || !header.isToMulticast) continue
       if (header.destinationPort === DISCOVERY_MARKER_PORT) this.sendDiscovery(inbox.bytes, at + head)

@@ -176,7 +176,7 @@ export class Sidecar {
   }
 
   private onRelayFailed(relay: Relay, error: unknown): void {
-    this.log.warn({ interface: relay.link.name, why: (error as Error).message }, 'network interface lost')
+    this.log.warn({ interface: relay.link.name, reason: (error as Error).message }, 'network interface lost')
     this.relays = this.relays.filter((item) => item !== relay)
   }
 

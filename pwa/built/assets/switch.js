@@ -1,1 +1,1 @@
-import{ct as e}from"./page.js";var t=({name:t,on:n,turn:r})=>e(`label`,{class:`switch`,children:[e(`input`,{type:`checkbox`,checked:n,onChange:({currentTarget:e})=>r(e.checked)}),t]});export{t};
+import{Pt as e}from"./page.js";var t=({name:t,on:n,onChange:r})=>e(`label`,{class:`switch`,children:[e(`input`,{type:`checkbox`,checked:n,onChange:({currentTarget:e})=>r(e.checked)}),t]});export{t};

@@ -17,12 +17,12 @@ import { type Caller, permissionErrorOf, ruleOf } from '../auth/roles.ts'
  */
 export type AuditRecord = {
   /** Name of the caller's token. */
-  readonly who: string
+  readonly caller: string
   readonly role: string
   /** The caller's address. */
   readonly from: string
   /** The method and its fields, such as `ChangeSettings interval_seconds=900`. */
-  readonly what: string
+  readonly request: string
   /** `done` or the error code. After `deadline_exceeded` the change may still have been applied. */
   readonly outcome: string
 }
@@ -32,7 +32,7 @@ export type CallerInfo = { readonly caller: Caller; readonly address: string }
 /** Context key for the authenticated caller. It is set before each request is handled. */
 export const CALLER_KEY = createContextKey<CallerInfo>({ caller: { name: '', role: 'reader' }, address: '' })
 
-/** Maximum length of `what`, and maximum number of list elements that are logged. */
+/** Maximum length of `request`, and maximum number of list elements that are logged. */
 const MAX_SUMMARY_LENGTH = 300
 const MAX_LOGGED_ELEMENTS = 3
 
@@ -48,7 +48,7 @@ export const createAuthorizer =
     const { caller, address } = values.get(CALLER_KEY)
     const denial = permissionErrorOf(caller, method)
     if (denial === null) return
-    const reflected = { who: caller.name, role: caller.role, from: address, what: method.name }
+    const reflected = { caller: caller.name, role: caller.role, from: address, request: method.name }
     if (ruleOf(method)?.audited !== false) audit({ ...reflected, outcome: codeOf(denial) })
     throw denial
   }
@@ -63,7 +63,7 @@ export const createAuditInterceptor =
     const fields = request.stream ? '' : fieldsOf(request.method.input, request.message)
     const summary = `${request.method.name}${fields}`.slice(0, MAX_SUMMARY_LENGTH)
     const record = (outcome: string): void =>
-      audit({ who: caller.name, role: caller.role, from: address, what: summary, outcome })
+      audit({ caller: caller.name, role: caller.role, from: address, request: summary, outcome })
     try {
       const response = await next(request)
       record('done')

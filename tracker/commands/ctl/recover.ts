@@ -45,8 +45,8 @@ async function runRecover({ configured, options, json, print, note }: CtlContext
         MAX_CLUSTER_VERSION,
       )
       if (json) print(JSON.stringify(report, null, 2))
-      else for (const line of report.sentences) print(line)
-      if (report.refused !== null) return FAILURE
+      else for (const line of report.messages) print(line)
+      if (report.error !== null) return FAILURE
       if (!json && report.done) print('Recovery complete. Start the replica with its usual options.')
       else if (!json && report.removed.length > 0)
         print('Nothing was changed. To perform the recovery, run skep ctl recover --force.')

@@ -21,10 +21,10 @@ import { notLeaderMessage } from '../../replica/membership/requests.ts'
 import {
   BackupDamaged,
   type BackupHeader,
-  verifyBackupFile,
   chunksIn,
   readFilePieces,
   restoreBackup,
+  verifyBackupFile,
 } from '../../replica/snapshot/backup-file.ts'
 import { newRestoredIdentity, rehashTable, tableOf } from '../../swarm/machine/backup-conversion.ts'
 import { differenceOf, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
@@ -134,15 +134,15 @@ async function* requestsOf(store: Store, replaceClusterId: string) {
   yield { replaceClusterId, chunkCount }
 }
 
-function describe({ forgotten, fresh, kept, torrents, first }: RestoreDifference): string {
+function describe({ removed, added, kept, torrents, examples }: RestoreDifference): string {
   const lines = [
-    `restoring this file removes ${counted(forgotten, 'peer')} until the next announce, keeps ${kept} and adds ${fresh}`,
-    ...first.map(({ infoHash, peers, named }) => {
-      const more = peers > named.length ? ` and ${counted(peers - named.length, 'more peer')}` : ''
-      return `  ${infoHash}  loses ${counted(peers, 'peer')}: ${named.join(', ')}${more}`
+    `restoring this file removes ${counted(removed, 'peer')} until the next announce, keeps ${kept} and adds ${added}`,
+    ...examples.map(({ infoHash, peers, addresses }) => {
+      const more = peers > addresses.length ? ` and ${counted(peers - addresses.length, 'more peer')}` : ''
+      return `  ${infoHash}  loses ${counted(peers, 'peer')}: ${addresses.join(', ')}${more}`
     }),
   ]
-  if (torrents > first.length) lines.push(`  and ${counted(torrents - first.length, 'more torrent')}`)
+  if (torrents > examples.length) lines.push(`  and ${counted(torrents - examples.length, 'more torrent')}`)
   return lines.join('\n')
 }
 

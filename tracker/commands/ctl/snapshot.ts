@@ -9,9 +9,9 @@ import { suggestion } from '@skep/cli/suggest.ts'
 import { counted, size } from '@skep/wire/format.ts'
 import {
   type BackupHeader,
-  verifyBackupFile,
   readFilePieces,
   rewriteBackup,
+  verifyBackupFile,
   writeBackup,
 } from '../../replica/snapshot/backup-file.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
@@ -82,7 +82,11 @@ async function save({ client, json, print, note }: CtlContext, file: string): Pr
   )
   if (bytes === null) return IO
   const header = await verifyBackupFile(readFilePieces(file))
-  print(json ? JSON.stringify({ file, ...header, bytes }, null, 2) : `${file}: ${describe(header, bytes)}`)
+  print(
+    json
+      ? JSON.stringify({ file, ...headerJson(header), bytes }, null, 2)
+      : `${file}: ${describe(header, bytes)}`,
+  )
   return
 }
 
@@ -111,11 +115,16 @@ function describe({ clusterId, index, birth: bootstrap }: BackupHeader, fileByte
   return `${size(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}`
 }
 
+/** Returns a backup's header for `--json`. The file stores the bootstrap record under the key `birth`. */
+const headerJson = ({ birth: bootstrap, ...header }: BackupHeader): object => ({ ...header, bootstrap })
+
 async function check({ json, print, note }: CtlContext, file: string): Promise<number | undefined> {
   const header = await verifyBackup(file, note)
   if (typeof header === 'number') return header
   print(
-    json ? JSON.stringify({ file, ...header }, null, 2) : `${file}: ${describe(header, statSync(file).size)}`,
+    json
+      ? JSON.stringify({ file, ...headerJson(header) }, null, 2)
+      : `${file}: ${describe(header, statSync(file).size)}`,
   )
   return
 }

@@ -9,14 +9,14 @@ import { hex, peerJson, swarmJson } from './json.ts'
 import type { SwarmWatchEvent } from './watch.ts'
 
 /**
- * Splits a message into change objects. `reset`: discard all earlier state; a full listing follows. `gone`: a
- * swarm was removed. `swarm`: a swarm was added or changed. `peers`: a swarm's current peers, up to the
- * tracker's limit.
+ * Splits a message into change objects. `reset`: discard all earlier state; a full listing follows.
+ * `removed`: a swarm was removed. `swarm`: a swarm was added or changed. `peers`: a swarm's current peers, up
+ * to the tracker's limit.
  */
 export function changesOf({ reset, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): object[] {
   return [
     ...(reset ? [{ change: 'reset' }] : []),
-    ...gone.map((infoHash) => ({ change: 'gone', infoHash: hex(infoHash) })),
+    ...gone.map((infoHash) => ({ change: 'removed', infoHash: hex(infoHash) })),
     ...swarms.map((swarm) => ({ change: 'swarm', ...swarmJson(swarm) })),
     ...peers.map((swarmPeers) => ({
       change: 'peers',

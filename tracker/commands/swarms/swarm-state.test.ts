@@ -57,7 +57,7 @@ test('each change becomes a separate JSON object', () => {
     peers: [{ infoHash: hash(1), peers: [peer], moreCount: 4 }],
   })
   const [reset, gone, item, peers] = changesOf(init) as Record<string, unknown>[]
-  assert.deepEqual([reset, gone], [{ change: 'reset' }, { change: 'gone', infoHash: '02'.repeat(20) }])
+  assert.deepEqual([reset, gone], [{ change: 'reset' }, { change: 'removed', infoHash: '02'.repeat(20) }])
   assert.deepEqual([item!.change, item!.name, item!.seeders], ['swarm', 'a\nb', 1])
   assert.deepEqual([peers!.moreCount, (peers!.peers as { address: null }[])[0]!.address], [4, null])
 })

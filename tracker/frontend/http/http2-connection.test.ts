@@ -106,7 +106,7 @@ test('releases all state of streams that the client resets', async (t) => {
   replica.outcome = 1
   replica.turn()
   assert.equal((await last).status, 200)
-  assert.equal(front.counters().gone, 20)
+  assert.equal(front.counters().clientDisconnected, 20)
   session.close()
 })
 

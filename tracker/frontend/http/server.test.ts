@@ -283,7 +283,7 @@ test('applies a pending change after its client disconnects', async (t) => {
   await until(() => front.counters().connectionsNow === 0)
   replica.outcome = APPLIED
   replica.turn()
-  await until(() => front.counters().gone === 1)
+  await until(() => front.counters().clientDisconnected === 1)
   assert.deepEqual(ports(await announce({ port }, 2)), [7001])
 })
 

@@ -336,5 +336,8 @@ test('releases all state when a client disconnects during a pending call', async
   replica.outcome = 1
   replica.turn()
   await until(() => front.counters().pendingNow === 0)
-  assert.deepEqual([front.counters().gone, front.counters().callsNow, replica.store.peerCount], [2, 0, 2])
+  assert.deepEqual(
+    [front.counters().clientDisconnected, front.counters().callsNow, replica.store.peerCount],
+    [2, 0, 2],
+  )
 })

@@ -18,10 +18,10 @@ import { looksLikeRequest, RequestQueue } from './protocol/request-queue.ts'
 import {
   BATCHES,
   type Counts,
-  GROUP_BEFORE,
-  GROUP_ELSEWHERE,
   LEASE_LOST,
-  LOCAL_REFUSED,
+  LSD_REFUSED,
+  MULTICAST_NOT_LEADER,
+  MULTICAST_STALE,
   PENDING_NOW,
   RECEIVED,
   RESPONSES,
@@ -257,7 +257,7 @@ export class WorkerLoop {
     const since = this.leaderSinceMs()
     for (let i = 0; i < n; i++) {
       if (inbox.lengths[i * 16 + 14]! < 0) continue
-      if (serving && since === Number.POSITIVE_INFINITY) counts[GROUP_ELSEWHERE]!++
+      if (serving && since === Number.POSITIVE_INFINITY) counts[MULTICAST_NOT_LEADER]!++
       else if (serving) this.handleMulticast(socketState, inbox, i, since)
       else if (looksLikeRequest(inbox, i))
         counts[socketState.waiting.push(inbox, i, inbox.arrivedMs(i)) ? WAITED : WAITING_FULL]!++
@@ -267,9 +267,9 @@ export class WorkerLoop {
   private handleMulticast(socketState: SocketState, inbox: Inbox, i: number, since: number): void {
     const { counts, requestTimeoutMs, localPeers } = this.options
     const arrivedMs = inbox.arrivedMs(i)
-    if (arrivedMs < since) counts[GROUP_BEFORE]!++
+    if (arrivedMs < since) counts[MULTICAST_STALE]!++
     else if (this.nowMs - arrivedMs > requestTimeoutMs) counts[WAITING_TIMEOUTS]!++
-    else if (localPeers?.shouldReject(inbox, i) === true) counts[LOCAL_REFUSED]!++
+    else if (localPeers?.shouldReject(inbox, i) === true) counts[LSD_REFUSED]!++
     else {
       const { outbox } = socketState.socket
       if (outbox.count === outbox.slots) this.send(socketState, null)
@@ -282,7 +282,7 @@ export class WorkerLoop {
     const { waiting } = socketState
     const since = this.leaderSinceMs()
     if (since === Number.POSITIVE_INFINITY) {
-      this.options.counts[GROUP_ELSEWHERE]! += waiting.count
+      this.options.counts[MULTICAST_NOT_LEADER]! += waiting.count
       waiting.shift(waiting.count)
     }
     for (; waiting.count > 0; waiting.shift(1))

@@ -335,7 +335,7 @@ export class WebTracker {
       delivered = client.send(text) || delivered
     if (!delivered) return false
     noteSignalFrom(peer, from, this.nowMs)
-    this.options.counts.passedHere++
+    this.options.counts.deliveredLocally++
     return true
   }
 

@@ -28,7 +28,10 @@ export function openLocalSocket(
   counts: Counts,
   onDatagram: DatagramHandler,
 ): Socket {
-  const onLink = new Networks([...link.addresses.map((item) => `${item.address}/${item.prefix}`), 'fe80::/10'])
+  const onLink = new Networks([
+    ...link.addresses.map((item) => `${item.address}/${item.prefix}`),
+    'fe80::/10',
+  ])
   const socket = createSocket(group.host.includes(':') ? 'udp6' : 'udp4')
   let sinceMs = 0
   let read = 0
@@ -40,7 +43,7 @@ export function openLocalSocket(
     }
     read += bytes.length
     if (read > MAX_BYTES_PER_SECOND) {
-      counts.localUnread++
+      counts.lsdMdnsDropped++
       return
     }
     const address = from.address.split('%')[0]!

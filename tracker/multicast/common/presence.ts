@@ -67,7 +67,7 @@ export class Presence {
       if (result === 'duplicate') counts.replayed++
       return result === 'new' || result === 'unproven'
     }
-    counts[decoded.kind === 'other-cluster' ? 'otherCluster' : 'unsealed']++
+    counts[decoded.kind === 'other-cluster' ? 'otherCluster' : 'authFailed']++
     if (decoded.kind === 'other-cluster' && state() !== null) onForeignCluster(decoded.cluster)
     return false
   }

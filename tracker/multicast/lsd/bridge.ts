@@ -128,7 +128,7 @@ export class LsdBridge {
   private onAnnouncement(bytes: Uint8Array, address: string): void {
     const { counts } = this.options
     const announcement = decodeLocalAnnounce(bytes)
-    counts.localHeard++
+    counts.lsdReceived++
     if (announcement === null) {
       counts.malformed++
       return
@@ -138,7 +138,7 @@ export class LsdBridge {
     const atMs = this.nowMs()
     this.peerCache.refresh(peer, atMs)
     if (this.peerCache.allowForward(peer, atMs)) this.send({ peer, hasLeft: false, atMs, infoHash: '' }, 0n)
-    else counts.localTooMany++
+    else counts.lsdRateLimited++
   }
 
   /** Expires unanswered requests, and sends `stopped` for peers that went silent. */
@@ -155,7 +155,7 @@ export class LsdBridge {
   private send(request: Request, connectionId: bigint): void {
     const { replica, counts } = this.options
     if (this.waiting.size >= MAX_PENDING) {
-      counts.localTooMany++
+      counts.lsdRateLimited++
       return
     }
     const { peer, infoHash, hasLeft, atMs } = request
@@ -206,7 +206,7 @@ export class LsdBridge {
       for (const each of peer.infoHashes)
         this.send({ peer, hasLeft, atMs, infoHash: each }, response.connectionId)
     else if (response.kind === 'announce' && infoHash !== '' && !hasLeft) {
-      options.counts.localTaken++
+      options.counts.lsdPeersAccepted++
       this.peerCache.recordAccepted(peer, infoHash, atMs)
     }
   }

@@ -9,9 +9,9 @@ import type { Logger } from '@skep/cli/log.ts'
 import { type Endpoint, endpointOf, endpointText } from '@skep/cli/options/values.ts'
 import { openQuerySocket } from '../common/discovery-client.ts'
 import { groupsOn, type Link, watchLinks } from '../common/links.ts'
-import { discoverTrackers } from '../discovery/discover.ts'
 import type { MulticastConfig } from '../common/options.ts'
-import { LoopbackProxy, type Datagram } from './loopback-proxy.ts'
+import { discoverTrackers } from '../discovery/discover.ts'
+import { type Datagram, LoopbackProxy } from './loopback-proxy.ts'
 
 const TICK_MS = 250
 /** Fall back after this long without a response. An election takes less time. */
@@ -124,7 +124,7 @@ class LocalTracker {
   private switchTo(unicastTarget: Endpoint | null): void {
     this.unicastTarget = unicastTarget
     this.log.info(
-      { asks: unicastTarget === null ? 'multicast group' : endpointText(unicastTarget) },
+      { target: unicastTarget === null ? 'multicast group' : endpointText(unicastTarget) },
       'no response from the upstream; switching to another one',
     )
     this.send(this.proxy.resetUpstream(performance.now()))

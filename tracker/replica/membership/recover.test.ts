@@ -7,12 +7,12 @@ import { type ConfChange, ENTRY_CONF_CHANGE_V2, type Entry } from '@skep/raft'
 import { confChangeOf } from '@skep/raft/message.ts'
 import fc from 'fast-check'
 import { testCore } from '../counter.case.ts'
+import { checkAdmission } from '../directory/directory.ts'
 import { OPTIONS } from '../log/log.case.ts'
 import { memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
 import { encodeIdentity } from './bootstrap/decide.ts'
 import { initLogForIdentity } from './bootstrap/flow.ts'
-import { checkAdmission } from '../directory/directory.ts'
 import { Group, identityOf, type Node } from './group.case.ts'
 import { encodeConfChange, recover } from './recover.ts'
 
@@ -37,14 +37,17 @@ const write = async (g: Group, ...numbers: number[]): Promise<void> => {
 }
 
 /** Stops all nodes, recovers `who` and restarts it in a new group. */
-const recovered = async (g: Group, who: number): Promise<{ node: Node; isSoleVoter: Group; text: string }> => {
+const recovered = async (
+  g: Group,
+  who: number,
+): Promise<{ node: Node; isSoleVoter: Group; text: string }> => {
   const old = g.nodes.get(who)!
   for (const n of g.liveNodes) g.kill(n.id)
   const disk = old.disk.crash()
   const log = await openLog(disk, OPTIONS)
   const before = { last: log.lastIndex, hard: log.hardState }
   const dry = await recover(log, await testCore(), false, 1)
-  assert.equal(dry.refused, null, dry.refused ?? '')
+  assert.equal(dry.error, null, dry.error ?? '')
   assert.deepEqual({ last: log.lastIndex, hard: log.hardState }, before)
   const report = await recover(log, await testCore(), true, 1)
   assert.ok(report.done)
@@ -53,7 +56,7 @@ const recovered = async (g: Group, who: number): Promise<{ node: Node; isSoleVot
   const isSoleVoter = await Group.create()
   const node = await isSoleVoter.start(old.identity, disk.crash())
   await isSoleVoter.elect()
-  return { node, isSoleVoter, text: report.sentences.join('\n') }
+  return { node, isSoleVoter, text: report.messages.join('\n') }
 }
 
 test('one of three members recovers with all its data and rejects the others', async () => {
@@ -90,7 +93,7 @@ test('entries not known to be committed are kept and counted', async () => {
   const log = await openLog(leader.disk.crash(), OPTIONS)
   const report = await recover(log, await testCore(), false, 1)
   assert.equal(report.uncertain, 1)
-  assert.match(report.sentences.join('\n'), /Kept: 1 entry not known to be committed\./)
+  assert.match(report.messages.join('\n'), /Kept: 1 entry not known to be committed\./)
   await log.close()
   const { node } = await recovered(g, leader.id)
   assert.equal(node.counter.sum, 51)
@@ -141,24 +144,27 @@ test('recovery reads names from the snapshot and is idempotent', async () => {
   isSoleVoter.kill(1)
   const log = await openLog(node.disk.crash(), OPTIONS)
   const again = await recover(log, await testCore(), true, 1)
-  assert.deepEqual([again.done, again.sentences], [false, ['r0 is already the only member: start it normally']])
+  assert.deepEqual(
+    [again.done, again.messages],
+    [false, ['r0 is already the only member: start it normally']],
+  )
 })
 
 test('recovery is rejected with advice if the replica has no usable state', async () => {
   const core = await testCore()
   const empty = await openLog(memoryDisk(), OPTIONS)
-  assert.match((await recover(empty, core, true, 1)).refused!, /does not belong to a cluster/)
+  assert.match((await recover(empty, core, true, 1)).error!, /does not belong to a cluster/)
   await empty.setIdentity(encodeIdentity({ ...identityOf(1, 'r0', MEMBERS), phase: 'forming' }))
-  assert.match((await recover(empty, core, true, 1)).refused!, /never became a member/)
+  assert.match((await recover(empty, core, true, 1)).error!, /never became a member/)
   await empty.setIdentity(encodeIdentity(identityOf(1, 'r0', [])))
-  assert.match((await recover(empty, core, true, 1)).refused!, /never received its state/)
+  assert.match((await recover(empty, core, true, 1)).error!, /never received its state/)
   const removed = await openLog(memoryDisk(), OPTIONS)
   await removed.setIdentity(encodeIdentity(identityOf(3, 'r2', MEMBERS)))
   await initLogForIdentity(removed, identityOf(3, 'r2', MEMBERS))
   const data = encodeConfChange([{ type: 'remove', id: 3 }])
   const entries = [{ index: 2, term: 1, type: ENTRY_CONF_CHANGE_V2, data }]
   await removed.append({ hardState: null, entries, sync: true })
-  assert.match((await recover(removed, core, true, 1)).refused!, /was removed from the cluster/)
+  assert.match((await recover(removed, core, true, 1)).error!, /was removed from the cluster/)
 })
 
 test('encoded configuration changes decode to the same steps', () => {

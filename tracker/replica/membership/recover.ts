@@ -7,16 +7,16 @@
 // so that no entries from an old leader can follow.
 
 import { type ConfChange, type ConfState, type Core, ENTRY_CONF_CHANGE_V2, type Entry } from '@skep/raft'
+import { applyConfiguration, type Directory, idsOf, nameOf } from '../directory/directory.ts'
+import { decodeDirectory } from '../directory/members-machine.ts'
 import { newestEntries } from '../log/initialize.ts'
 import type { LogStore } from '../log/log.ts'
 import { decodeIdentity, type Identity } from './bootstrap/decide.ts'
 import { firstDirectory } from './bootstrap/flow.ts'
-import { applyConfiguration, type Directory, idsOf, nameOf } from '../directory/directory.ts'
-import { decodeDirectory } from '../directory/members-machine.ts'
 
 export type RecoverReport = {
   /** The reason why recovery is impossible, or null. */
-  readonly refused: string | null
+  readonly error: string | null
   readonly done: boolean
   readonly name: string
   readonly clusterId: string
@@ -27,7 +27,7 @@ export type RecoverReport = {
   /** Number of entries that are not known to be committed. They are kept. */
   readonly uncertain: number
   /** The report for the administrator, in order. */
-  readonly sentences: readonly string[]
+  readonly messages: readonly string[]
 }
 
 /**
@@ -79,7 +79,7 @@ const checkRecoverable = (log: LogStore, identity: Identity | null): string | nu
 }
 
 const rejectedReport = (identity: Identity | null, message: string): RecoverReport => ({
-  refused: message,
+  error: message,
   done: false,
   name: identity?.name ?? '',
   clusterId: identity?.clusterId ?? '',
@@ -87,7 +87,7 @@ const rejectedReport = (identity: Identity | null, message: string): RecoverRepo
   lastIndex: 0,
   term: 0,
   uncertain: 0,
-  sentences: [message],
+  messages: [message],
 })
 
 /**
@@ -189,7 +189,7 @@ const describe = (
     voter: confState.voters.includes(id) || confState.votersOutgoing.includes(id),
   }))
   const base = {
-    refused: null,
+    error: null,
     done: false,
     name,
     clusterId,
@@ -199,13 +199,13 @@ const describe = (
     uncertain,
   }
   if (others.length === 0 && confState.voters.length === 1)
-    return { ...base, sentences: [`${name} is already the only member: start it normally`] }
+    return { ...base, messages: [`${name} is already the only member: start it normally`] }
   const removedMembers = removed
     .map((m) => `${m.name} (member ${m.id}${m.voter ? '' : ', learner'})`)
     .join(', ')
   return {
     ...base,
-    sentences: [
+    messages: [
       `${name} continues as the only member, with all log entries up to index ${log.lastIndex} (term ${term}).`,
       `Kept: ${uncertain} ${uncertain === 1 ? 'entry' : 'entries'} not known to be committed. The clients that ` +
         'sent these changes may have received an error or no response.',

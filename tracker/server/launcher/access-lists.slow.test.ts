@@ -17,7 +17,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { announce, startServing, ctl, tempDir, get, HASH, LOCAL, skep } from './process.case.ts'
+import { announce, ctl, get, HASH, LOCAL, skep, startServing, tempDir } from './process.case.ts'
 
 const POSIX = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
 const HANGS =
@@ -31,14 +31,14 @@ test('a deny list applies from the very first response', async (t) => {
   const [port] = (await freePorts(1)) as [number]
   const args = ['tracker', ...LOCAL, `--data-dir=${tempDir(t)}`, `--http-port=${port}`, `--deny-list=${path}`]
   const { waitForLog, text } = skep(t, args)
-  const serving = waitForLog(/^answering$/).then(() => true)
+  const serving = waitForLog(/^serving$/).then(() => true)
   for (let done = false; !done; ) {
     done = await Promise.race([serving, new Promise<false>((resolve) => setImmediate(() => resolve(false)))])
     const { text: body } = await get(port, announce(7001)).catch(() => ({ text: '' }))
     assert.doesNotMatch(body, /8:complete/, text())
     if (done) assert.match(body, /failure reason/)
   }
-  assert.match(text(), /--deny-list: list applied.*\n(.*\n)*.*"answering"/)
+  assert.match(text(), /--deny-list: list applied.*\n(.*\n)*.*"serving"/)
 })
 
 test(

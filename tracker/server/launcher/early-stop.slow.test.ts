@@ -6,7 +6,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { startServing, tempDir, LOCAL, type Skep, skep } from './process.case.ts'
+import { LOCAL, type Skep, skep, startServing, tempDir } from './process.case.ts'
 
 const LINUX = existsSync('/proc/self/status') ? {} : { skip: 'linux: needs /proc' }
 /** SIGHUP's bit in the caught-signals mask. Skep installs that handler last, and Node installs none. */
@@ -57,7 +57,7 @@ for (const [label, data] of [
     for (const stage of Object.keys(STAGES)) {
       const started = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`])
       await stopAt(started, dataDir, stage)
-      assert.doesNotMatch(started.text(), /"msg":"answering"\}\n(?!.*"stopping")/, stage)
+      assert.doesNotMatch(started.text(), /"msg":"serving"\}\n(?!.*"stopping")/, stage)
     }
   })
 

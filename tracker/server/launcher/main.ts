@@ -35,7 +35,7 @@ export const trackerCommand = (args: string[]): Promise<number> =>
     'auto',
     (running, id, config, log) => {
       const { ports, hosts } = running
-      log.info({ id, ...ports, hosts, dataDir: config.dataDir }, 'answering')
+      log.info({ id, ...ports, hosts, dataDir: config.dataDir }, 'serving')
       const { allowPrivate, passkeys } = running.settings()
       // `skep start --replicas` waits for this message.
       process.send?.({ id, ...ports, hosts, allowPrivate, passkeys } satisfies ReplicaReady)
@@ -132,10 +132,10 @@ async function runUntilExit(
   log: Logger,
 ): Promise<number> {
   const end = await Promise.race([
-    signals.first.then((signal) => ({ why: signal, purge: config.purgeOnStop, stays: false })),
+    signals.first.then((signal) => ({ reason: signal, purge: config.purgeOnStop, stays: false })),
     running.lifecycleRequested.then((request) => {
       const { purge, keepControl: stays } = { keepControl: false, purge: false, ...request }
-      return { why: 'control API', purge: purge || (config.purgeOnStop && !stays), stays }
+      return { reason: 'control API', purge: purge || (config.purgeOnStop && !stays), stays }
     }),
     running.failed,
   ])
@@ -143,7 +143,7 @@ async function runUntilExit(
     // The caller exits the process, which also stops the parts that are still running.
     return reportFatalError(end, config, log)
   }
-  log.info({ why: end.why, purge: end.purge }, 'stopping')
+  log.info({ reason: end.reason, purge: end.purge }, 'stopping')
   if (end.stays) {
     const next = await waitInStandby(await running.enterStandby(), signals, log)
     if (next instanceof Error) return reportFatalError(next, config, log)
@@ -178,7 +178,7 @@ async function waitInStandby(
     }
     try {
       const running = await Promise.race([standby.start(), signals.second])
-      void running.serving.then(() => log.info(running.ports, 'answering'))
+      void running.serving.then(() => log.info(running.ports, 'serving'))
       return running
     } catch (error) {
       if (error instanceof ForcedExitError) throw error

@@ -53,13 +53,13 @@ test('a replica joins through a peers file, and one with the wrong key is reject
   const { dir, start, until } = replicas(t)
   const port = await freePortSeries()
   const first = start('r0', port, [`--initial-members=r0=127.0.0.1:${port}`])
-  const { http, control } = await first.waitForLog(/^answering$/)
+  const { http, control } = await first.waitForLog(/^serving$/)
 
   // The first address in the file is unreachable.
   const peers = join(dir, 'peers.json')
   writeFileSync(peers, `["127.0.0.1:1", {"name": "r0", "address": "127.0.0.1:${port}"}]`)
   const joined = start('r1', port + 10, [`--peers-file=${peers}`, '--id=7'])
-  assert.equal((await joined.waitForLog(/^answering$/)).id, 7)
+  assert.equal((await joined.waitForLog(/^serving$/)).id, 7)
 
   const outsider = start('r2', port + 20, [`--peers-file=${peers}`], 'wrong')
   const waits = await outsider.waitForLog(/^waiting: /)
@@ -108,7 +108,7 @@ test('members that all moved find each other through the peers file, and an inva
   const [at0, at1] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 10}`]
   const members = `--initial-members=r0=${at0},r1=${at1}`
   const before = [start('r0', port, [members]), start('r1', port + 10, [members])]
-  for (const item of before) await item.waitForLog(/^answering$/)
+  for (const item of before) await item.waitForLog(/^serving$/)
   for (const item of before) item.child.kill('SIGTERM')
   for (const item of before) await item.ended
 
@@ -117,7 +117,7 @@ test('members that all moved find each other through the peers file, and an inva
   writeFileSync(peers, `["127.0.0.1:${next}", "127.0.0.1:${next + 10}"]`)
   const after = [0, 1].map((i) => start(`r${i}`, next + 10 * i, [`--peers-file=${peers}`]))
   const [{ control }] = await Promise.all(
-    after.map((item) => item.waitForLog(/^answering$/)) as [Promise<never>],
+    after.map((item) => item.waitForLog(/^serving$/)) as [Promise<never>],
   )
   const whole = await until(control, (s) =>
     s.raft!.members.every((m) => ['', 'connected'].includes(m.connection)),

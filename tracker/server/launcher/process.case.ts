@@ -58,7 +58,8 @@ export function skep(
     (watched.text().match(/^\{.*\n/gm) ?? []).map((line) => JSON.parse(line) as Line)
   return {
     ...watched,
-    waitForLog: (pattern) => watched.waitFor(String(pattern), () => lines().find(({ msg }) => pattern.test(msg))),
+    waitForLog: (pattern) =>
+      watched.waitFor(String(pattern), () => lines().find(({ msg }) => pattern.test(msg))),
     waitForOutput: (pattern) => watched.waitFor(String(pattern), () => pattern.exec(watched.text())?.[0]),
   }
 }
@@ -102,4 +103,4 @@ export async function trackerUntil(t: TestContext, ready: RegExp, dataDir: strin
 
 /** Starts a tracker on free ports and resolves once it is serving. */
 export const startServing = (t: TestContext, dataDir: string, ...more: string[]) =>
-  trackerUntil(t, /^answering$/, dataDir, ...more)
+  trackerUntil(t, /^serving$/, dataDir, ...more)

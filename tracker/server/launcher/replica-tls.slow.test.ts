@@ -65,7 +65,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   const first = start('r0', port, [named])
   await first.waitForLog(/^waiting: /)
   const second = start('r1', port + 10, [named])
-  const [a, b] = await Promise.all([first.waitForLog(/^answering$/), second.waitForLog(/^answering$/)])
+  const [a, b] = await Promise.all([first.waitForLog(/^serving$/), second.waitForLog(/^serving$/)])
 
   // Announces at either replica must reach both, and also a new member through a snapshot.
   for (const [i, { http }] of [a, b].entries())
@@ -73,7 +73,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   for (const { control } of [a, b])
     assert.equal((await ctl('snapshot', 'take', ...lifecycleRequested(control))).code, 0)
   const third = start('r2', port + 20, [`--join=127.0.0.1:${port}`])
-  const c = await third.waitForLog(/^answering$/)
+  const c = await third.waitForLog(/^serving$/)
   assert.match((await get(c.http, announce(7003))).text, /8:completei3e/)
   const { raft } = await until(
     a.control,
@@ -102,7 +102,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   first.child.kill('SIGTERM')
   await first.ended
   assert.equal((await ctl('recover', '--force', `--data-dir=${join(dir, 'r0')}`)).code, 0)
-  const alone = await start('r0', port, [named]).waitForLog(/^answering$/)
+  const alone = await start('r0', port, [named]).waitForLog(/^serving$/)
   assert.match((await get(alone.http, announce(7004))).text, /8:completei4e/)
 })
 

@@ -12,7 +12,7 @@ import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
-import { startServing, tempDir, get, type Line, LOCAL, skep } from './process.case.ts'
+import { get, type Line, LOCAL, skep, startServing, tempDir } from './process.case.ts'
 
 const POSIX =
   process.platform === 'win32' ? { skip: 'posix: Windows has neither named pipes nor SIGUSR1' } : {}
@@ -45,7 +45,7 @@ test(
     let entries = 0
     const change = (): void => writeFileSync(list, `${String(++entries).padStart(40, '0')}\n`)
     change()
-    const reading = readUntil(pipe, /^answering$/)
+    const reading = readUntil(pipe, /^serving$/)
     const out = openSync(pipe, 'w')
     const args = ['tracker', ...LOCAL, `--data-dir=${dataDir}`, `--deny-list=${list}`]
     const { child, ended } = skep(t, args, { stdio: ['ignore', out, 'ignore'] })
@@ -56,7 +56,7 @@ test(
     assert.equal((await get(http, '/readyz')).status, 200)
     const lossReport = readUntil(pipe, /log lines were dropped/)
     change()
-    assert.match(String((await lossReport).why), /reader of standard output has exited/)
+    assert.match(String((await lossReport).reason), /reader of standard output has exited/)
     child.kill('SIGTERM')
     assert.equal((await ended).code, 0)
   },

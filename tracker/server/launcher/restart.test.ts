@@ -33,7 +33,7 @@ test('announced peers survive a stop and restart', async (t) => {
     let http = 0
     for await (const line of createInterface({ input: child.stdout! })) {
       const entry = JSON.parse(line) as { msg: string; http: number }
-      if (entry.msg === 'answering') {
+      if (entry.msg === 'serving') {
         http = entry.http
         break
       }

@@ -18,7 +18,7 @@ import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { PUT, SEEDER } from '../../swarm/table/change.ts'
 import { limitsFor } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { announce, startServing, ctl, tempDir, HASH, LOCAL, skep } from './process.case.ts'
+import { announce, ctl, HASH, LOCAL, skep, startServing, tempDir } from './process.case.ts'
 
 const OTHER = 'f'.repeat(40)
 const KEY = 'k'.repeat(40)
@@ -213,7 +213,7 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   assert.deepEqual([response.torrents, response.peers], [100n, 20_000n])
   const third = await start(first.i)
   const { appliedIndex } = (await second.client.status({})).raft!
-  const expected = { forgotten: 0, fresh: 0, kept: 20_000, torrents: 0, first: [] }
+  const expected = { removed: 0, added: 0, kept: 20_000, torrents: 0, examples: [] }
   for (const replica of [second, other, third]) {
     while ((await replica.client.status({})).raft!.appliedIndex < appliedIndex) await wait(20)
     assert.deepEqual(await differenceAt(replica, table), expected)

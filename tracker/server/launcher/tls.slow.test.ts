@@ -11,7 +11,7 @@ import { test } from 'node:test'
 import { connect } from 'node:tls'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import { WebSocket } from 'ws'
-import { announce, tempDir, LOCAL, skep } from './process.case.ts'
+import { announce, LOCAL, skep, tempDir } from './process.case.ts'
 
 const ROUNDS = 50
 const authority = createCertificateAuthority('Test', 2)
@@ -36,7 +36,7 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
     ...['tracker', ...LOCAL, `--data-dir=${dataDir}`, '--allow-private-ips=on'],
     ...[`--tls-cert=${path}.cert`, `--tls-key=${path}.key`, '--tls=required'],
   ])
-  const port = Number((await replica.waitForLog(/answering/)).http)
+  const port = Number((await replica.waitForLog(/^serving$/)).http)
   const target = { host: '127.0.0.1', port, ca }
   const done = { fresh: 0, kept: 0, http2: 0, webSocket: 0 }
   let stopped = false

@@ -9,7 +9,7 @@ import { after, type TestContext, test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { SKEP } from '@skep/testing/harness/skep.ts'
 import { openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
-import { tempDir, LOCAL, type Skep, skep } from './process.case.ts'
+import { LOCAL, type Skep, skep, tempDir } from './process.case.ts'
 
 const USER = 10001
 const CAPABILITIES = '-all,+net_admin,+net_raw,+bpf,+ipc_lock,+setuid'
@@ -57,8 +57,8 @@ for (const [label, name, warning] of [
     for (const path of [dataDir, join(dataDir, 'changed.json')]) chownSync(path, USER, USER)
     const words = ['tracker', ...LOCAL, '--udp-port=6969', `--data-dir=${dataDir}`, '--udp-engine=xdp']
     const running = await atServer!(async () => contained(t, [...words, `--udp-interface=${name}`]))
-    assert.match((await running.waitForLog(/udp-engine xdp|^answering/)).msg, warning, running.text())
-    await running.waitForLog(/^answering/)
+    assert.match((await running.waitForLog(/udp-engine xdp|^serving/)).msg, warning, running.text())
+    await running.waitForLog(/^serving/)
     for (const status of threadsOf(running.child.pid!)) {
       assert.match(status, new RegExp(`^Uid:(\\s+${USER}){4}$`, 'm'))
       const sets = [...status.matchAll(/^Cap(?:Inh|Prm|Eff|Amb):\s*(\w+)$/gm)]

@@ -146,12 +146,12 @@ class ControlListener implements ControlledReplica {
 
   /** Records an attempted change in the audit log. */
   audit(record: AuditRecord): void {
-    const { who: description, from, what: label, outcome } = record
+    const { caller, from, request, outcome } = record
     this.log.info({ audit: true, ...record }, 'control API request')
     const result = outcome === 'done' ? '' : `: ${outcome}`
     // Do not replicate denied attempts: an unauthorized caller must not cause disk writes on every replica.
     this.runningMember?.replica.note(
-      `${description} from ${from}: ${label}${result}`,
+      `${caller} from ${from}: ${request}${result}`,
       outcome !== 'permission_denied',
     )
   }

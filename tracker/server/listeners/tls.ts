@@ -1,8 +1,8 @@
 // Loads and watches the TLS certificate shared by the HTTP port and the control API. For connections between
 // replicas, see tracker/server/startup/replica-tls.ts.
 
-import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certificates.ts'
 import type { Logger } from '@skep/cli/log.ts'
+import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certificates.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 
 /** Same shape as the HTTP front end's `TlsOptions`. */
@@ -23,7 +23,7 @@ export async function openTls(
   const onWarning = (warning: string): void => log.warn(warning)
   const certificate = await openCertificate({ cert: tlsCert, key: tlsKey }, { signal, onWarning })
   certificate.subscribe(({ names, expiresAt }) =>
-    log.info({ names, until: new Date(expiresAt).toISOString() }, 'TLS certificate reloaded'),
+    log.info({ names, expiresAt: new Date(expiresAt).toISOString() }, 'TLS certificate reloaded'),
   )
   return { mode: tls, certificate, hsts }
 }

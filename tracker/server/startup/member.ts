@@ -44,7 +44,7 @@ export async function openMember(
   controlListener.replicaTls = certificates
   certificates?.subscribe(() => {
     const until = new Date(certificates.expiresAt).toISOString()
-    log.info({ until, authorities: certificates.authorities }, 'replica TLS certificate reloaded')
+    log.info({ expiresAt: until, authorities: certificates.authorities }, 'replica TLS certificate reloaded')
   })
   const startupServer = openStartupServer({
     hosts,

@@ -8,8 +8,8 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { SKEP } from '@skep/testing/harness/skep.ts'
 import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
-import { TEST_ADDRESSES, openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
-import { tempDir, LOCAL, skep } from '../launcher/process.case.ts'
+import { openNamespaces, SERVER_INTERFACE, TEST_ADDRESSES } from '../../frontend/udp/xdp/namespaces.case.ts'
+import { LOCAL, skep, tempDir } from '../launcher/process.case.ts'
 
 const UNPRIVILEGED_UID = 65534
 const PORT = 6969
@@ -65,9 +65,9 @@ for (const [description, uid] of [
             ),
           ),
     )
-    const { msg } = await running.waitForLog(/udp-engine xdp|^answering/)
+    const { msg } = await running.waitForLog(/udp-engine xdp|^serving/)
     assert.match(msg, /bypass this machine's firewall/, running.text())
-    await running.waitForLog(/^answering/)
+    await running.waitForLog(/^serving/)
     assert.ok(attached())
     const { pid } = running.child
     for (const task of readdirSync(`/proc/${pid}/task`)) {

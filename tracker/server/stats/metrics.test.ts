@@ -7,9 +7,9 @@ import { test } from 'node:test'
 import { PASSKEY_METRICS } from '../../admin/control/passkey-metrics.ts'
 import { CONTROL_COUNTERS, controlCounts } from '../../admin/control/server.ts'
 import { HTTP_COUNTERS, httpCounts } from '../../frontend/http/common/counters.ts'
-import { sumCounters } from '../../frontend/udp/socket/counters.ts'
+import { sumCounters, UDP_COUNTER_HELP } from '../../frontend/udp/socket/counters.ts'
 import { WEB_COUNTERS, webCounts } from '../../frontend/ws/connection/counters.ts'
-import { COUNTERS } from '../../swarm/table/layout.ts'
+import { COUNTER_HELP, COUNTERS } from '../../swarm/table/layout.ts'
 import {
   createMetrics,
   EVENTS,
@@ -142,27 +142,26 @@ function list(): string {
   const rows = METRICS.map(
     ({ name, kind, label, help }) => `| \`${name}\` | ${kind} | ${label ? `\`${label}\`` : ''} | ${help} |`,
   )
-  const http = Object.entries(HTTP_COUNTERS).map(([name, help]) => `| \`${snakeCase(name)}\` | ${help} |`)
-  const web = Object.entries(WEB_COUNTERS).map(([name, help]) => `| \`${snakeCase(name)}\` | ${help} |`)
-  const control = Object.entries(CONTROL_COUNTERS).map(
-    ([name, help]) => `| \`${snakeCase(name)}\` | ${help} |`,
-  )
   const passkeys = PASSKEY_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`)
-  const names = (all: readonly string[]) => all.map((name) => `\`${name}\``).join(', ')
+  const events = (title: string, metric: keyof typeof EVENTS, help: Record<string, string>): string[] => [
+    `\n### ${title} events\n\nValues of the \`event\` label of \`${metric}\`.\n`,
+    '| event | meaning |\n| --- | --- |',
+    ...Object.entries(help)
+      .filter(([name]) => (EVENTS[metric] as readonly string[]).includes(snakeCase(name)))
+      .map(([name, text]) => `| \`${snakeCase(name)}\` | ${text} |`),
+  ]
   return [
     '| metric | kind | label | meaning |\n| --- | --- | --- | --- |',
     ...rows,
-    '\n## By passkey\n\nAt `/metrics/passkeys` of the control API, with the label `passkey` ([private-tracker.md](../operations/private-tracker.md#transfer-statistics)).\n',
+    '\n### Passkey metrics\n\nAt `/metrics/passkeys` of the control API, with the label `passkey` ([transfer statistics](../operations/private-tracker.md#transfer-statistics)).\n',
     '| metric | kind | meaning |\n| --- | --- | --- |',
     ...passkeys,
-    '\n## Events of the HTTP front end\n\n| event | meaning |\n| --- | --- |',
-    ...http,
-    '\n## Events of the front end of browsers (WebSockets)\n\n| event | meaning |\n| --- | --- |',
-    ...web,
-    "\n## Events of the control API's port\n\n| event | meaning |\n| --- | --- |",
-    ...control,
-    `\n## Events of the UDP front end\n\n${names(EVENTS.skep_udp_events_total)}`,
-    `\n## Events of the swarm table\n\n${names(EVENTS.skep_table_events_total)}\n`,
+    ...events('UDP', 'skep_udp_events_total', UDP_COUNTER_HELP),
+    ...events('HTTP', 'skep_http_events_total', HTTP_COUNTERS),
+    ...events('WebSocket', 'skep_websocket_events_total', WEB_COUNTERS),
+    ...events('Control API', 'skep_control_events_total', CONTROL_COUNTERS),
+    ...events('Swarm table', 'skep_table_events_total', COUNTER_HELP),
+    '',
   ].join('\n')
 }
 

@@ -306,7 +306,7 @@ export const METRICS: readonly Metric[] = [
     'direction',
   ),
   counter(
-    'skep_cycles_total',
+    'skep_replica_loop_iterations_total',
     'Iterations of the replica loop that did work',
     ofReplica((r) => r.busyIterations),
   ),

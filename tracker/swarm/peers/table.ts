@@ -112,7 +112,7 @@ export class Table {
     }
     let k = s.torrent(words, at + 1)
     if (k >= 0 && s.torrents[k + T_PUBLICATION] !== 0 && !isByToken(words, at)) {
-      s.count('publications_known')
+      s.count('duplicate_publications')
       return
     }
     if (k < 0) k = this.create(words, at + 1)
@@ -158,7 +158,7 @@ export class Table {
       if (sameTag !== null && !this.hasMoved(family, sameTag.unit)) {
         // Two clients have the same tag by chance. Keep both, and store this one without a tag.
         tag = 0
-        this.store.count('tag_clashes')
+        this.store.count('tag_collisions')
       } else if (sameTag !== null) {
         this.removeMovedEntry(k, v6, family, tag, sameTag)
         if (!known) wasSeeder = sameTag.seeder

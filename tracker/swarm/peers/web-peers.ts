@@ -50,7 +50,7 @@ export function putWeb(store: Store, k: number, words: Int32Array, at: number, o
   const other = family.find(set, webSetAt(e, !seeder))
   let unit = family.find(set, webSetAt(e, seeder))
   if (isOtherPeer(family, Math.max(unit, other), words, at)) {
-    store.count('tag_clashes')
+    store.count('tag_collisions')
     return true
   }
   const known = unit >= 0 || other >= 0

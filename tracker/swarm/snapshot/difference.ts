@@ -4,26 +4,23 @@
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
 import type { Family } from '../table/family.ts'
 import { BUCKET_MS, E_LEECHERS, E_SEEDERS, T_LEECHERS, T_SEEDERS } from '../table/layout.ts'
-import { torrentsOf } from './restore-chunks.ts'
 import type { Store } from '../table/store.ts'
+import { torrentsOf } from './restore-chunks.ts'
 
 export type RestoreDifference = {
-  /**
-   * Numbers of peers that would be lost (`forgotten`), added (`fresh`) and kept. Each address counts
-   * separately.
-   */
-  readonly forgotten: number
-  readonly fresh: number
+  /** Numbers of peers that would be removed, added and kept. Each address counts separately. */
+  readonly removed: number
+  readonly added: number
   readonly kept: number
-  /** Number of torrents that would lose peers. `first` describes the first few of them. */
+  /** Number of torrents that would lose peers. `examples` describes the first few of them. */
   readonly torrents: number
-  readonly first: readonly LostPeers[]
+  readonly examples: readonly LostPeers[]
 }
 type LostPeers = {
   readonly infoHash: string
   readonly peers: number
   /** Addresses and ports of the first few lost peers. */
-  readonly named: readonly string[]
+  readonly addresses: readonly string[]
 }
 
 /** Maximum number of lost peers listed per torrent. */
@@ -34,23 +31,24 @@ const MAX_LISTED_PEERS = 10
  * `maxTorrents` is the number of torrents to list.
  */
 export function differenceOf(now: Store, next: Store, maxTorrents: number): RestoreDifference {
-  const first: LostPeers[] = []
-  let forgotten = 0
+  const examples: LostPeers[] = []
+  let removed = 0
   let kept = 0
   let torrents = 0
   const lifetimeBuckets = Math.ceil((2 * now.settings.intervalMaxSeconds * 1000) / BUCKET_MS)
   for (const k of torrentsOf(now)) {
     const k2 = next.torrent(now.torrents, k)
     let gone = 0
-    const named: string[] = []
+    const addresses: string[] = []
     eachPeer(now, k, (family, unit) => {
       if (k2 >= 0 && has(next, k2, family, unit)) kept++
-      else if (gone++ < MAX_LISTED_PEERS && torrents < maxTorrents) named.push(formatEndpoint(family, unit))
+      else if (gone++ < MAX_LISTED_PEERS && torrents < maxTorrents)
+        addresses.push(formatEndpoint(family, unit))
     })
     if (gone === 0) continue
-    forgotten += gone
+    removed += gone
     if (torrents++ < maxTorrents)
-      first.push({ infoHash: hexOf(now.torrents.subarray(k, k + 5)), peers: gone, named })
+      examples.push({ infoHash: hexOf(now.torrents.subarray(k, k + 5)), peers: gone, addresses })
   }
   let alive = 0
   for (const k of torrentsOf(next))
@@ -58,7 +56,7 @@ export function differenceOf(now: Store, next: Store, maxTorrents: number): Rest
       const stamp = family.units[unit * family.stride + family.keyLength]!
       if (((next.bucket - stamp) & 0xffff) <= lifetimeBuckets) alive++
     })
-  return { forgotten, fresh: Math.max(0, alive - kept), kept, torrents, first }
+  return { removed, added: Math.max(0, alive - kept), kept, torrents, examples }
 }
 
 function eachPeer(store: Store, k: number, visit: (family: Family, unit: number) => void): void {

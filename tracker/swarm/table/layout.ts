@@ -98,37 +98,40 @@ export const C_ID_KEYS = 48
 export const C_ACCESS = 64
 /** Event counters. The state machine updates them, so they are equal on all members. */
 export const C_COUNTERS = 80
-export const COUNTERS = [
-  'joins',
-  'leaves',
-  'completions',
-  'expired',
-  'refreshes',
-  'stale_refreshes',
-  'peers_refused_full',
-  'torrents_refused_full',
-  'changes_denied',
-  'moves',
-  'dual_stack_peers',
-  'duplicate_batches',
-  'tag_index_full',
-  'tag_clashes',
-  'publications',
-  'publications_known',
-  'publications_refused_full',
-  'restores',
-  'websocket_owners_ended',
-  'websocket_owners_refused_full',
-  'credentials_refused',
-  'peers_refused_by_passkey',
-  'accounts_refused_full',
-  'implausible_byte_counts',
-] as const
+/** The meaning of each counter. The order determines where a counter is stored, so only append. */
+export const COUNTER_HELP = {
+  joins: 'Peers added to a swarm',
+  leaves: 'Peers removed by a stopped event or a closed WebSocket',
+  completions: 'Completed downloads',
+  expired: 'Peers removed because they stopped announcing',
+  refreshes: "Announces that only renewed a peer's timestamp",
+  stale_refreshes: 'Refreshes ignored because the peer was no longer at that position in the table',
+  peers_refused_full: 'Peers not stored because the table was full',
+  torrents_refused_full: 'Torrents not stored because the table was full',
+  changes_denied: 'Announces and publications rejected by the access lists or the publish setting',
+  moves: 'Peers recognized at a new address or port',
+  dual_stack_peers: 'Peers matched with the same client in the other address family',
+  duplicate_batches: 'Batches of changes ignored because they were repeated or out of order',
+  tag_index_full: 'Times that the index of client tags, which identify a client across addresses, was full',
+  tag_collisions: 'Times that two different clients in a swarm had the same tag',
+  publications: 'Publications stored',
+  duplicate_publications: 'Publications ignored because the torrent was already published',
+  publications_refused_full: 'Publications not stored because the table was full',
+  restores: 'Restores from a backup into the running cluster',
+  websocket_owners_ended: 'Replica runs that ended, which causes their WebSocket peers to be removed',
+  websocket_owners_refused_full:
+    'Times that no slot was free to record a replica as the owner of WebSocket peers',
+  credentials_refused: 'Changes to passkeys, client keys or tokens that could not be applied',
+  peers_refused_by_passkey: 'Peers not stored because their passkey was not valid or was at its peer limit',
+  accounts_refused_full: 'Announces whose bytes were not counted because the accounting table was full',
+  implausible_byte_counts: 'Reported byte counts ignored because they grew impossibly fast',
+} as const
+export const COUNTERS = Object.keys(COUNTER_HELP) as readonly Counter[]
 /** Number of counters that fit before C_DIRECTORY_FREE. Newer ones are at C_FURTHER_COUNTERS. */
 const FIRST_COUNTERS = 20
 export const counterWord = (i: number): number =>
   i < FIRST_COUNTERS ? C_COUNTERS + i : C_FURTHER_COUNTERS + i - FIRST_COUNTERS
-export type Counter = (typeof COUNTERS)[number]
+export type Counter = keyof typeof COUNTER_HELP
 /** Free lists of directories, one per power of two: words 100-131. */
 export const C_DIRECTORY_FREE = 100
 /** Publications: high-water mark of blocks, free list, and number of published torrents. */

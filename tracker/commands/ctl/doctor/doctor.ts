@@ -44,12 +44,9 @@ const MAX_PRIVATE_SHARE = 0.5
 
 async function doctor({ client, configured, json, print }: CtlContext): Promise<number> {
   const findings = await runChecks(configured.config, client)
-  print(json ? JSON.stringify(findings.map(jsonOf), null, 2) : findingsTable(findings))
+  print(json ? JSON.stringify(findings, null, 2) : findingsTable(findings))
   return findings.some(({ verdict }) => verdict === 'bad') ? FAILURE : OK
 }
-
-/** Converts a finding to its `--json` form, whose keys are a public interface. */
-const jsonOf = ({ verdict, message, fix }: Finding): object => ({ verdict, what: message, mend: fix })
 
 /** Hint for authentication problems. The token is derived from the network key. */
 const KEY_HINT = "set --network-key-file to the replica's key, or --data-dir to its data directory"

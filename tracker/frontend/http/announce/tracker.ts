@@ -223,7 +223,7 @@ export class HttpTracker {
     }
     if (decision === CHANGE || decision === BUSY) {
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
-      if (query.port === 0) options.counts.portless++
+      if (query.port === 0) options.counts.portZero++
       else if (this.mayChange(peer, nowMs)) return this.awaitCommit(peer, responder, numwant, nowMs)
       if (!announcer.buildResponse(record, 0, numwant, IPV4_AND_IPV6, this.peers16, 0, handles))
         return this.unavailable('tracker is busy')
@@ -395,7 +395,7 @@ export class HttpTracker {
     const change = pending.get(sequence)
     if (change === null) return
     if (change.timedOut || change.responder.disconnected) {
-      if (!change.timedOut) options.counts.gone++
+      if (!change.timedOut) options.counts.clientDisconnected++
       pending.release(sequence)
       return
     }
@@ -463,7 +463,7 @@ export class HttpTracker {
       const waiting = this.waiting
       this.waiting = []
       for (const { kind, query, client, responder } of waiting) {
-        if (responder.disconnected) counts.gone++
+        if (responder.disconnected) counts.clientDisconnected++
         else {
           if (kind === ANNOUNCE) counts.announces--
           else counts.scrapes--

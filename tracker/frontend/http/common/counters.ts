@@ -34,7 +34,7 @@ export const HTTP_COUNTERS = {
   refusedAddress: 'Announces rejected because their address is not allowed as a peer',
   refusedForwarded: 'Announces rejected because a trusted proxy sent no client address',
   notStored: 'Rate-limited changes, which got a response but were not stored',
-  portless: 'Announces with port 0, which got a response but were not stored',
+  portZero: 'Announces with port 0, which got a response but were not stored',
   privateAnnounces: 'Announces from private, loopback or unroutable addresses',
   refusedAccess: 'Announces rejected by the allow list or deny list',
   refusedPasskey: 'Announces and scrapes rejected for a missing or invalid passkey',
@@ -46,7 +46,7 @@ export const HTTP_COUNTERS = {
   waited: 'Requests that waited for a leader',
   waitingFull: 'Requests rejected because too many were waiting for a leader',
   waitingTimedOut: 'Requests that timed out waiting for a leader',
-  gone: 'Clients that disconnected before their response',
+  clientDisconnected: 'Clients that disconnected before their response',
   refreshesDropped: 'Refreshes dropped because the ring buffer was full; the next announce makes up for them',
 } as const
 

@@ -107,11 +107,11 @@ test('ignores discovered peers while lsd is off and for private or unknown torre
   const off = setUp(false)
   off.publish(1, false)
   assert.equal(off.announceDiscovered(LAN_PEER, 1), 0)
-  assert.equal(off.count('localRefused'), 1)
+  assert.equal(off.count('lsdRefused'), 1)
   const w = setUp()
   w.publish(2, true)
   assert.deepEqual([w.announceDiscovered(LAN_PEER, 2), w.announceDiscovered(LAN_PEER, 3)], [0, 0])
-  assert.equal(w.count('localRefused'), 2)
+  assert.equal(w.count('lsdRefused'), 2)
   assert.equal(w.seen(2), '0 seeders, 0 leechers: ')
 })
 
@@ -168,5 +168,5 @@ test('with required passkeys, accepts multicast announces that have one and reje
   }
   assert.deepEqual([exchange('/announce'), exchange(`/announce?t=${passkey}`)], ['error', 'announce'])
   assert.equal(w.announceDiscovered('192.168.1.6', 1), 0)
-  assert.equal(w.count('localRefused'), 1)
+  assert.equal(w.count('lsdRefused'), 1)
 })

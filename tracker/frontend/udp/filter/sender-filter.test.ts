@@ -7,11 +7,17 @@ import { talkersBuffer } from '../../../ratelimit/top-talkers.ts'
 import { allocate, limitsFor } from '../../../swarm/table/layout.ts'
 import { changeNetworks } from '../../../swarm/table/networks.ts'
 import { Store } from '../../../swarm/table/store.ts'
-import { Backlog } from './backlog.ts'
-import { counterBuffer, countsOf, DENIED_NETWORK, OVER_BUDGET, SERVED_LAST } from '../socket/counters.ts'
-import { SenderFilter } from './sender-filter.ts'
-import { ADDRESS_WORDS, Inbox, ROUTE_WORDS } from '../socket/slots.ts'
 import { ANNOUNCE, EVENT_STOPPED } from '../protocol/constants.ts'
+import {
+  BACKLOG_DROPPED,
+  counterBuffer,
+  countsOf,
+  DENIED_NETWORK,
+  DEPRIORITIZED,
+} from '../socket/counters.ts'
+import { ADDRESS_WORDS, Inbox, ROUTE_WORDS } from '../socket/slots.ts'
+import { Backlog } from './backlog.ts'
+import { SenderFilter } from './sender-filter.ts'
 
 const BATCH = 128
 const times = <T>(length: number, item: (i: number) => T): T[] => Array.from({ length }, (_, i) => item(i))
@@ -19,7 +25,11 @@ const times = <T>(length: number, item: (i: number) => T): T[] => Array.from({ l
 function setUp(family: 4 | 6, changesPerSecond = 1000) {
   const store = new Store(allocate(limitsFor(1 << 20, false), true))
   const counts = countsOf(counterBuffer())
-  const senderFilter = new SenderFilter(counts, store, { changesPerSecond, seed: 7, talkers: talkersBuffer() })
+  const senderFilter = new SenderFilter(counts, store, {
+    changesPerSecond,
+    seed: 7,
+    talkers: talkersBuffer(),
+  })
   const [inbox, backlog] = [new Inbox(family, BATCH), new Backlog()]
   const from = new Uint8Array(inbox.from.buffer, inbox.from.byteOffset)
   const sent: string[] = []
@@ -75,8 +85,12 @@ for (const family of [4, 6] as const) {
       const now = iterate([...flood, ...honest])
       assert.deepEqual(now.slice(4), honest)
       assert.deepEqual([...served, ...now.slice(0, 4), ...drainBacklog()], [...flood, ...flood])
-      assert.ok(counts[SERVED_LAST]! > 100)
-      assert.deepEqual(iterate([...flood.slice(0, 10), ...honest], 10_000).length, 38, 'a former flooder is served normally')
+      assert.ok(counts[DEPRIORITIZED]! > 100)
+      assert.deepEqual(
+        iterate([...flood.slice(0, 10), ...honest], 10_000).length,
+        38,
+        'a former flooder is served normally',
+      )
     })
 
   test(`drops only the heaviest senders' datagrams and none from a busy shared address (IPv${family})`, () => {
@@ -85,8 +99,8 @@ for (const family of [4, 6] as const) {
     const batch = [...times(BATCH - 1, (i) => address(20, i % 8)), shared]
     const served = [...times(300, (ms) => iterate(batch, ms)).flat(), ...drainBacklog()]
     assert.equal(served.filter((text) => text === shared).length, 300)
-    assert.ok(counts[OVER_BUDGET]! > 10_000)
-    assert.equal(served.length + counts[OVER_BUDGET]!, 300 * BATCH)
+    assert.ok(counts[BACKLOG_DROPPED]! > 10_000)
+    assert.equal(served.length + counts[BACKLOG_DROPPED]!, 300 * BATCH)
   })
 }
 
@@ -96,7 +110,7 @@ test("a stopped announce does not overtake the sender's deferred ones, and stale
   iterate([...times(BATCH - 4, () => '192.0.2.7'), ...times(4, () => client)])
   assert.ok(!iterate([client], 600, EVENT_STOPPED).includes(client))
   assert.deepEqual(iterate([], 5000), [])
-  assert.ok(counts[OVER_BUDGET]! > 0)
+  assert.ok(counts[BACKLOG_DROPPED]! > 0)
 })
 
 test('defers nothing when rate limiting is disabled', () => {

@@ -9,7 +9,7 @@ import { DENIED, RATE_LIMITED, SERVED, TopTalkers } from '../../../ratelimit/top
 import { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import { ANNOUNCE, isEndAnnounce } from '../protocol/constants.ts'
-import { type Counts, DENIED_NETWORK, OVER_BUDGET, SERVED_LAST } from '../socket/counters.ts'
+import { BACKLOG_DROPPED, type Counts, DENIED_NETWORK, DEPRIORITIZED } from '../socket/counters.ts'
 import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
 import type { Backlog } from './backlog.ts'
 
@@ -96,7 +96,7 @@ export class SenderFilter {
       if (backlog.shift(inbox, i, nowMs) <= MAX_WAIT_MS) quota -= costOf(lengths[i * 16 + 14]!)
       else {
         lengths[i * 16 + 14] = DROPPED
-        this.counts[OVER_BUDGET]!++
+        this.counts[BACKLOG_DROPPED]!++
       }
     }
     return Math.max(i, n)
@@ -132,7 +132,7 @@ export class SenderFilter {
       }
       const queued = backlog.push(inbox, i, score, nowMs)
       lengths[i * 16 + 14] = queued ? DEFERRED : DROPPED
-      this.counts[queued ? SERVED_LAST : OVER_BUDGET]!++
+      this.counts[queued ? DEPRIORITIZED : BACKLOG_DROPPED]!++
     }
     return left
   }

@@ -6,11 +6,11 @@ import { test } from 'node:test'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { WAITING } from '../../../threads/state.ts'
 import {
-  describeResponses,
   connect,
+  describeResponses,
+  describeSppResponses,
   GROUP,
   group,
-  describeSppResponses,
   idOf,
   join,
   local,
@@ -78,11 +78,17 @@ test('drops datagrams from untrusted senders and datagrams without a header', ()
 test('only the leader responds to a multicast request', () => {
   const w = worker()
   const id = idOf(w.exchange(group(connect(1), 9999)))
-  assert.deepEqual(describeSppResponses(w.exchange(group(scrape(id, 2), 9999))), [`5.6.7.7:7000 via ${GROUP}:5556: scrape 2`])
+  assert.deepEqual(describeSppResponses(w.exchange(group(scrape(id, 2), 9999))), [
+    `5.6.7.7:7000 via ${GROUP}:5556: scrape 2`,
+  ])
   w.control.setTenure(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(w.exchange(group(connect(3), 9999), group(scrape(id, 4), 9999)), [])
-  assert.equal(w.count('groupElsewhere'), 2)
-  assert.deepEqual(describeResponses(w.exchange(v2(scrape(id, 5)))), ['scrape 5'], 'a follower still serves direct requests')
+  assert.equal(w.count('multicastNotLeader'), 2)
+  assert.deepEqual(
+    describeResponses(w.exchange(v2(scrape(id, 5)))),
+    ['scrape 5'],
+    'a follower still serves direct requests',
+  )
 })
 
 test('drops a multicast request without an arrival time', () => {
@@ -97,7 +103,7 @@ test('drops multicast requests that arrived before this replica became leader', 
   assert.deepEqual(describeSppResponses(w.exchange(group(connect(1), 8999.9), group(connect(2), 9000))), [
     `5.6.7.7:7000 via ${GROUP}:5556: connect 2`,
   ])
-  assert.equal(w.count('groupBefore'), 1)
+  assert.equal(w.count('multicastStale'), 1)
 })
 
 test('without a leader, queues multicast requests including connects, and serves those that arrived within the next term', () => {
@@ -109,7 +115,7 @@ test('without a leader, queues multicast requests including connects, and serves
   w.control.setState(1)
   w.control.setTenure(9992, Number.POSITIVE_INFINITY)
   assert.deepEqual(describeSppResponses(w.exchange()), [`5.6.7.7:7000 via ${GROUP}:5556: connect 2`])
-  assert.deepEqual([w.count('groupBefore'), w.count('waited')], [1, 2])
+  assert.deepEqual([w.count('multicastStale'), w.count('waited')], [1, 2])
 })
 
 test('without a leader, queues multicast requests and drops them once another member leads', () => {
@@ -119,7 +125,7 @@ test('without a leader, queues multicast requests and drops them once another me
   assert.deepEqual(w.exchange(group(connect(1), 9990), group(connect(2), 9995)), [])
   w.control.setLeaseUntil(Number.POSITIVE_INFINITY)
   assert.deepEqual(w.exchange(), [])
-  assert.deepEqual([w.count('groupElsewhere'), w.count('waitingNow')], [2, 0])
+  assert.deepEqual([w.count('multicastNotLeader'), w.count('waitingNow')], [2, 0])
 })
 
 test('drops multicast requests that are older than the maximum wait', () => {

@@ -1,110 +1,65 @@
 // Counters of a UDP worker, in shared memory. The worker writes them, and the main thread reads them for
 // /metrics.
 
-/** All counters, in buffer order. Names that end in `Now` are gauges, and the others only increase. */
-export const UDP_COUNTERS = [
-  /** Datagrams received. */
-  'received',
-  /** Responses passed to the kernel. */
-  'responses',
-  'connects',
-  'announces',
-  'scrapes',
-  /** Error responses. */
-  'errors',
-  /** Datagrams shorter than 16 bytes. Dropped. */
-  'tooShort',
-  /** Connect requests without the BEP 15 protocol_id. Dropped. */
-  'badMagic',
-  /** Requests whose connection ID is invalid, expired or for another address. Dropped. */
-  'badConnectionId',
-  /** Truncated requests with a valid connection ID. They get an error response. */
-  'malformed',
-  /** Requests with a valid connection ID and an unknown action. They get an error response. */
-  'badAction',
-  /** Announces for an info_hash that the access lists forbid. They get an error response. */
-  'denied',
-  /** Announces and scrapes with a missing or invalid passkey. They get an error response. */
-  'refusedPasskey',
-  /**
-   * Announces from a bogon address, or from a private one while those are disabled. They get an error
-   * response.
-   */
-  'refusedAddress',
-  /** Announces from non-public addresses: private, loopback, link-local or unroutable. */
-  'privateAnnounces',
-  /** Refreshes passed to the replica thread. */
-  'refreshes',
-  /** Refreshes dropped because the ring was full. The peer's next announce makes up for them. */
-  'refreshesDropped',
-  /** Announces that waited for their change to be committed. */
-  'pending',
-  /** Waiting announces that were committed and got a response. */
-  'committed',
-  /** Waiting announces whose change was rejected. They get an error response. */
-  'refused',
-  /** Waiting announces whose outcome is unknown. They get no response. */
-  'unknown',
-  /** Waiting announces whose outcome arrived after `requestTimeoutMs`. They get no response. */
-  'pendingTimedOut',
-  /** Announces dropped because too many were waiting for a commit. */
-  'pendingFull',
-  /** Requests that waited for a leader. */
-  'waited',
-  /** Requests dropped because too many were waiting for a leader. */
-  'waitingFull',
-  /** Requests dropped because no leader appeared within `requestTimeoutMs`. */
-  'waitingTimedOut',
-  /** Responses dropped because the lease expired between building and sending them. */
-  'leaseLost',
-  /** Announces whose swarm changed during every read attempt. They are treated as changes. */
-  'busySwarms',
-  /** Responses that the kernel rejected with an error specific to that datagram. */
-  'sendErrors',
-  /** Responses dropped because the socket's send buffer was full. */
-  'sendDropped',
-  /** Datagrams dropped because the kernel's receive buffer (or, without native sockets, our own) was full. */
-  'socketDrops',
-  /** System calls that received at least one datagram. */
-  'batches',
-  /** Number of times that the worker slept. */
-  'sleeps',
-  /** Datagrams that proxies forwarded for clients. */
-  'proxied',
-  /** Datagrams to the proxy port from untrusted addresses. Dropped. */
-  'proxiedUntrusted',
-  /** Datagrams from proxies with a malformed or incomplete PROXY header. Dropped. */
-  'proxiedMalformed',
-  /**
-   * Datagrams to the multicast group while another replica is the leader, which responds to them. Dropped.
-   */
-  'groupElsewhere',
-  /**
-   * Datagrams to the multicast group that arrived before this replica became leader. Dropped, because the
-   * previous leader may have responded.
-   */
-  'groupBefore',
-  /** Requests for peers found by Local Service Discovery (BEP 14) that may not be added. Dropped. */
-  'localRefused',
-  /** Datagrams from denied networks. Dropped. */
-  'deniedNetwork',
-  /** Datagrams from heavy senders that were deferred until other clients had been served. */
-  'servedLast',
-  /**
-   * Datagrams from the heaviest senders that did not fit into the backlog or waited there for a second.
-   * Dropped.
-   */
-  'overBudget',
-  /** Rate-limited changes. They get a response from the table but are not stored. */
-  'notStored',
-  /** Number of interface queues served by AF_XDP. */
-  'xdpQueuesNow',
-  /** Announces currently waiting for a commit. */
-  'pendingNow',
-  /** Requests currently waiting for a leader. */
-  'waitingNow',
-] as const
-export type UdpCounter = (typeof UDP_COUNTERS)[number]
+/**
+ * The meaning of each counter, in buffer order. Names that end in `Now` are gauges, and the others only
+ * increase.
+ */
+export const UDP_COUNTER_HELP = {
+  received: 'Datagrams received',
+  responses: 'Responses passed to the kernel',
+  connects: 'Connect requests',
+  announces: 'Announce requests',
+  scrapes: 'Scrape requests',
+  errors: 'Error responses',
+  tooShort: 'Datagrams shorter than 16 bytes (dropped)',
+  badMagic: 'Connect requests without the BEP 15 protocol_id (dropped)',
+  badConnectionId: 'Requests whose connection ID is invalid, expired or for another address (dropped)',
+  malformed: 'Truncated requests with a valid connection ID. They get an error response',
+  badAction: 'Requests with a valid connection ID and an unknown action. They get an error response',
+  denied: 'Announces for an info_hash that the access lists forbid. They get an error response',
+  refusedPasskey: 'Announces and scrapes with a missing or invalid passkey. They get an error response',
+  refusedAddress:
+    'Announces from a bogon address, or from a private one while those are disabled. They get an error response',
+  privateAnnounces: 'Announces from non-public addresses: private, loopback, link-local or unroutable',
+  refreshes: 'Refreshes passed to the replica thread',
+  refreshesDropped: "Refreshes dropped because the ring was full. The peer's next announce makes up for them",
+  pending: 'Announces that waited for their change to be committed',
+  committed: 'Waiting announces that were committed and got a response',
+  refused: 'Waiting announces whose change was rejected. They get an error response',
+  unknown: 'Waiting announces whose outcome is unknown. They get no response',
+  pendingTimedOut: 'Waiting announces whose outcome arrived after --request-timeout. They get no response',
+  pendingFull: 'Announces dropped because too many were waiting for a commit',
+  waited: 'Requests that waited for a leader',
+  waitingFull: 'Requests dropped because too many were waiting for a leader',
+  waitingTimedOut: 'Requests dropped because no leader appeared within --request-timeout',
+  leaseLost: 'Responses dropped because the lease expired between building and sending them',
+  busySwarms: 'Announces whose swarm changed during every read attempt. They are treated as changes',
+  sendErrors: 'Responses that the kernel rejected with an error specific to that datagram',
+  sendDropped: "Responses dropped because the socket's send buffer was full",
+  socketDrops:
+    "Datagrams dropped because the kernel's receive buffer (or, without native sockets, the worker's) was full",
+  batches: 'System calls that received at least one datagram',
+  sleeps: 'Number of times that the worker slept',
+  proxied: 'Datagrams that proxies forwarded for clients',
+  proxiedUntrusted: 'Datagrams to the proxy port from untrusted addresses (dropped)',
+  proxiedMalformed: 'Datagrams from proxies with a malformed or incomplete PROXY header (dropped)',
+  multicastNotLeader:
+    'Datagrams to the multicast group while another replica is the leader, which responds to them (dropped)',
+  multicastStale:
+    'Datagrams to the multicast group that arrived before this replica became leader. Dropped, because the previous leader may have responded',
+  lsdRefused: 'Requests for peers found by Local Service Discovery (BEP 14) that may not be added (dropped)',
+  deniedNetwork: 'Datagrams from denied networks (dropped)',
+  deprioritized: 'Datagrams from heavy senders that were deferred until other clients had been served',
+  backlogDropped:
+    'Datagrams from the heaviest senders that did not fit into the backlog or waited there for a second (dropped)',
+  notStored: 'Rate-limited changes. They get a response from the table but are not stored',
+  xdpQueuesNow: 'Number of interface queues served by AF_XDP',
+  pendingNow: 'Announces currently waiting for a commit',
+  waitingNow: 'Requests currently waiting for a leader',
+} as const
+export type UdpCounter = keyof typeof UDP_COUNTER_HELP
+export const UDP_COUNTERS = Object.keys(UDP_COUNTER_HELP) as readonly UdpCounter[]
 
 const INDEX = Object.fromEntries(UDP_COUNTERS.map((name, i) => [name, i])) as Record<UdpCounter, number>
 
@@ -144,12 +99,12 @@ export const SLEEPS = INDEX.sleeps
 export const PROXIED = INDEX.proxied
 export const PROXIED_UNTRUSTED = INDEX.proxiedUntrusted
 export const PROXIED_MALFORMED = INDEX.proxiedMalformed
-export const GROUP_ELSEWHERE = INDEX.groupElsewhere
-export const GROUP_BEFORE = INDEX.groupBefore
-export const LOCAL_REFUSED = INDEX.localRefused
+export const MULTICAST_NOT_LEADER = INDEX.multicastNotLeader
+export const MULTICAST_STALE = INDEX.multicastStale
+export const LSD_REFUSED = INDEX.lsdRefused
 export const DENIED_NETWORK = INDEX.deniedNetwork
-export const SERVED_LAST = INDEX.servedLast
-export const OVER_BUDGET = INDEX.overBudget
+export const DEPRIORITIZED = INDEX.deprioritized
+export const BACKLOG_DROPPED = INDEX.backlogDropped
 export const NOT_STORED = INDEX.notStored
 export const XDP_QUEUES_NOW = INDEX.xdpQueuesNow
 export const PENDING_NOW = INDEX.pendingNow

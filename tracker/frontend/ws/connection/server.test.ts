@@ -111,11 +111,11 @@ test('keeps clients that respond to pings, and closes unresponsive ones and thos
   await w.until(() => w.received.includes('still here'))
   w.advance(31)
   await w.until(() => w.closedCount === 1)
-  assert.deepEqual([w.sockets.size, w.counts.closedSilent, alive.readyState], [1, 1, alive.OPEN])
+  assert.deepEqual([w.sockets.size, w.counts.closedIdle, alive.readyState], [1, 1, alive.OPEN])
   w.clients[0]!.peers.clear()
   w.advance(61)
   await w.until(() => w.closedCount === 2)
-  assert.equal(w.counts.closedSilent, 2)
+  assert.equal(w.counts.closedIdle, 2)
   dead.terminate()
 })
 
@@ -133,7 +133,7 @@ test('stops sending to a client that does not read, and closes it after a timeou
   }
   w.advance(32)
   await w.until(() => w.closedCount === 1)
-  assert.deepEqual([w.counts.closedUnread, client.isClosed, client.send('more')], [1, true, false])
+  assert.deepEqual([w.counts.closedSlowReader, client.isClosed, client.send('more')], [1, true, false])
   socket.terminate()
 })
 

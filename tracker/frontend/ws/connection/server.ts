@@ -260,11 +260,11 @@ class WebSocketClient implements Client {
     const { counts } = this.options
     if (this.unread > 0 && nowMs - this.unreadMs > UNREAD_TIMEOUT_MS) this.closeUnread()
     else if (this.peers.size === 0 && nowMs - this.receivedMs > IDLE_TIMEOUT_MS) {
-      counts.closedSilent++
+      counts.closedIdle++
       this.terminate()
     } else if (nowMs - this.pingedMs > PING_INTERVAL_MS) {
       if (this.receivedMs < this.pingedMs) {
-        counts.closedSilent++
+        counts.closedIdle++
         this.terminate()
         return
       }
@@ -274,7 +274,7 @@ class WebSocketClient implements Client {
   }
 
   private closeUnread(): void {
-    this.options.counts.closedUnread++
+    this.options.counts.closedSlowReader++
     this.terminate()
   }
 

@@ -190,5 +190,5 @@ test('closes web UI connections that are cross-origin, malformed or idle', async
   item.nowMs = 11_000
   item.sockets.sweep(item.nowMs)
   await once(silent, 'close')
-  assert.equal(item.counts.closedSilent, 1)
+  assert.equal(item.counts.closedIdle, 1)
 })

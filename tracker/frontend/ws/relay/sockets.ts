@@ -176,7 +176,7 @@ export class AgentSockets {
     const caller = {
       deliver: (bytes: Uint8Array) => this.send(webSocket, bytes, UI_UNREAD_BYTES),
       close: (code: number, reason: string) => {
-        if (code === RELAY_CLOSE.agentNotFound) counts.agentCallsLost++
+        if (code === RELAY_CLOSE.agentNotFound) counts.agentNotConnected++
         close(webSocket, code, reason)
       },
     }
@@ -186,7 +186,7 @@ export class AgentSockets {
       const target = parseCallTarget(bytes)
       if (target === null) return webSocket.close(CLOSE.malformed, 'the first message must identify an agent')
       client.identified = true
-      counts.agentCalls++
+      counts.webUiConnections++
       callee =
         this.agents.call(target.identifier, target.first, caller) ?? this.calls.call(bytes, caller, now())
     })
@@ -216,7 +216,7 @@ export class AgentSockets {
 
   private send(webSocket: WebSocket, bytes: Uint8Array, maxUnreadBytes: number): void {
     if (webSocket.bufferedAmount > maxUnreadBytes) {
-      this.options.counts.closedUnread++
+      this.options.counts.closedSlowReader++
       webSocket.terminate()
     } else webSocket.send(bytes)
   }
@@ -229,7 +229,7 @@ export class AgentSockets {
     for (const client of this.clients) {
       const { webSocket, identified, pongReceived, sinceMs } = client
       if (!pongReceived || (!identified && nowMs - sinceMs > IDENTIFY_TIMEOUT_MS)) {
-        this.options.counts.closedSilent++
+        this.options.counts.closedIdle++
         webSocket.terminate()
         continue
       }

@@ -1,1 +1,0 @@
-var e=`/sw.js`,t;function n(n){return t??=typeof trustedTypes>`u`?e:trustedTypes.createPolicy(`sw`,{createScriptURL:()=>e}).createScriptURL(e),navigator.serviceWorker.register(t,{scope:n})}export{n as t};
