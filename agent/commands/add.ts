@@ -163,13 +163,13 @@ async function add(context: CommandContext, ...args: string[]): Promise<number> 
         if (json) print(JSON.stringify({ source: label, error: result.message }))
         continue
       }
-      const { infoHash, name, known, metadataAdded, staysIn } = result
+      const { infoHash, name, known, metadataAdded, existingFolder } = result
       const suffix = metadataAdded ? ' (metadata added to its magnet link)' : known ? ' (already added)' : ''
       added.add(infoHash)
       print(json ? JSON.stringify(result) : `${infoHash}  ${sanitizeForTerminal(name)}${suffix}`.trimEnd())
-      if (staysIn !== undefined)
+      if (existingFolder !== undefined)
         printStatus(
-          `${infoHash} stays in ${sanitizeForTerminal(staysIn)}; to change its folder, use skep agent move`,
+          `${infoHash} stays in ${sanitizeForTerminal(existingFolder)}; to change its folder, use skep agent move`,
         )
     }
   const waitExitCode = options.wait === true && added.size > 0 ? await waitFor(context, [...added]) : OK

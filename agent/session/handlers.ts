@@ -178,7 +178,7 @@ export class CommandHandler implements ControlledAgent {
       untilMetadata: start === 'metadata',
     })
     const actual = session.entries.get(added.infoHash)?.record.folder ?? outputPath
-    return folder === undefined || actual === outputPath ? added : { ...added, staysIn: actual }
+    return folder === undefined || actual === outputPath ? added : { ...added, existingFolder: actual }
   }
 
   /**

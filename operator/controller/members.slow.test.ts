@@ -65,7 +65,7 @@ test('reads status and changes lists and settings through a replica control API'
     await once(replica, 'close')
     rmSync(folder, { recursive: true })
   })
-  for await (const line of createInterface({ input: replica.stdout })) if (line.includes('serving')) break
+  for await (const line of createInterface({ input: replica.stdout })) if (line.includes('"msg":"serving"')) break
   let keys: readonly string[] = [OLD]
   let certificates: readonly string[] = [cert]
   const clients = controlClients(() => ({ keys, certificates }))

@@ -484,7 +484,7 @@ export type Added = {
   /** Present if the .torrent file supplied the metadata that a magnet link was waiting for. */
   readonly metadataAdded?: true
   /** The folder of a known torrent, if the command named another one. `add` never moves files. */
-  readonly staysIn?: string
+  readonly existingFolder?: string
 }
 type SharedTorrent = {
   readonly magnet: string

@@ -85,7 +85,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     await options.commit(hashes)
     committed = hashes.digest
     await saveCommittedDigest(options, committed)
-    log.info({ file: path, activeEntryCount: hashes.count }, `${options.option}: list applied`)
+    log.info({ file: path, entries: hashes.count }, `${options.option}: list applied`)
   }
 
   // Checks run one at a time. All callers that arrive during a check share the next one.

@@ -199,5 +199,5 @@ async function commitInitialList(
   }
   if (signal.aborted) return
   await saveCommittedDigest(digestLocation, hashes.digest)
-  log.info({ file: path, activeEntryCount: hashes.count }, `${option}: list applied`)
+  log.info({ file: path, entries: hashes.count }, `${option}: list applied`)
 }
