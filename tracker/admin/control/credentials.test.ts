@@ -163,15 +163,15 @@ test('changes are audited with caller, address, request and outcome, but without
   await assert.rejects(ada.revokePasskey({ name: 'eve' }))
   await assert.rejects(ada.stop({}))
   const hash = '07'.repeat(20)
-  const [from, ada] = ['127.0.0.1', { caller: 'ada', role: 'operator' }]
+  const [from, byAda] = ['127.0.0.1', { caller: 'ada', role: 'operator' }]
   const summary = `ChangeAccess list=deny operation=add entries=${hash},${hash},${hash} and 6 more`
   assert.deepEqual(audits, [
     { caller: 'root', role: 'admin', from, request: 'AddToken name=ada role=operator', outcome: 'done' },
-    { ...ada, from, request: 'ChangeSettings interval_seconds=900 publish=nobody', outcome: 'done' },
-    { ...ada, from, request: summary, outcome: 'done' },
-    { ...ada, from, request: 'AddPasskey name="b \\"c\\"=d"', outcome: 'done' },
-    { ...ada, from, request: 'RevokePasskey name=eve', outcome: 'not_found' },
-    { ...ada, from, request: 'Stop', outcome: 'permission_denied' },
+    { ...byAda, from, request: 'ChangeSettings interval_seconds=900 publish=nobody', outcome: 'done' },
+    { ...byAda, from, request: summary, outcome: 'done' },
+    { ...byAda, from, request: 'AddPasskey name="b \\"c\\"=d"', outcome: 'done' },
+    { ...byAda, from, request: 'RevokePasskey name=eve', outcome: 'not_found' },
+    { ...byAda, from, request: 'Stop', outcome: 'permission_denied' },
   ])
   assert.ok([text, passkey].every((secret) => !JSON.stringify(audits).includes(secret)))
 })
