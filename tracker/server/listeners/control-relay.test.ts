@@ -80,7 +80,7 @@ test("enforces the token's role and audits the original client address", async (
   assert.equal((await send({ token: 'anna', call: 'Stop' })).body.code, 'permission_denied')
   assert.equal((await send({ token: 'otto', call: 'Stop', from: '192.0.2.7', secure: true })).status, 200)
   assert.deepEqual(
-    r0.audits.filter(({ request: label }) => label === 'Stop').map(({ caller, from }) => [caller, from]),
+    r0.audits.filter(({ request }) => request === 'Stop').map(({ caller, from }) => [caller, from]),
     [
       ['anna', '127.0.0.1 via 127.0.0.1'],
       ['otto', '192.0.2.7 via 127.0.0.1'],
