@@ -120,6 +120,25 @@ describe('files that share a piece', CONCURRENT, () => {
     f.assertFiles(userData)
   })
 
+  for (const path of ['Film/film.mkv', 'Film/z.nfo'])
+    test(`after a crash, an edit of ${path} in an unsaved shared piece keeps both files`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
+      await f.add(torrent)
+      const base = join(f.baseDir, 'data/torrents', torrent.infoHash)
+      const resume = fs.readFileSync(`${base}.resume`)
+      await f.fetch(torrent)
+      const ledger = fs.readFileSync(`${base}.files`)
+      await f.stop()
+      fs.writeFileSync(`${base}.resume`, resume)
+      fs.writeFileSync(`${base}.files`, ledger)
+      const files = filesOf(torrent)
+      const userData = { [path]: edited(files[path]!, files[path]!.length - 100) }
+      f.write(userData)
+      await f.restart()
+      await f.removeData(torrent)
+      f.assertFiles({ ...files, ...userData })
+    })
+
   test('remove keeps an adopted file that differs only in a shared piece, also with adopted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
     const userData = { ...filesOf(torrent), 'Film/film.mkv': edited(torrent.files[0]!.data, 39_000) }

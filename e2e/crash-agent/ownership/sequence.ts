@@ -92,6 +92,8 @@ export class Sequence {
   private disturbed = false
   /** Downloaded files may legitimately remain after every torrent is removed with its data. */
   private mayLeaveFiles = false
+  /** The contents of the files that may share a piece with a file that the user has edited. */
+  private readonly neighborsOfEdits: Buffer[] = []
 
   constructor(seed: number, context: Context) {
     this.seed = seed
@@ -159,7 +161,9 @@ export class Sequence {
     }
     await this.check()
     if (this.mayLeaveFiles) return
-    const left = this.user.scan().filter((path) => !this.user.wrote(path) && !this.isEmptyCopy(path))
+    const left = this.user
+      .scan()
+      .filter((path) => !this.user.wrote(path) && !this.isEmptyCopy(path) && !this.isSuspect(path))
     if (left.length > 0) throw new Error(`remove --data left ${left.join(', ')}`)
     this.context.count('checked that no download remains')
   }
@@ -172,6 +176,12 @@ export class Sequence {
   /** The model does not track empty files, which the user may have made by copying or linking. */
   private isEmptyCopy(path: string): boolean {
     return this.disturbed && lstat(path)?.size === 0
+  }
+
+  /** After a crash, the agent cannot tell which file of a failing piece was edited, so it keeps them all. */
+  private isSuspect(path: string): boolean {
+    const data = fs.readFileSync(path)
+    return this.trace.includes('(SIGKILL)') && this.neighborsOfEdits.some((other) => other.equals(data))
   }
 
   private request<C extends Parameters<Host['request']>[1]>(command: C) {
@@ -514,6 +524,11 @@ export class Sequence {
     if (size === null) return
     const position = kind === 'append' ? size : this.random.below(Math.max(1, size - 12))
     this.note(kind, `${file} at ${position} of ${size}`)
+    for (const torrent of kind === 'edit' ? this.torrents : []) {
+      const contents = this.known(torrent)?.files.map(({ data }) => data) ?? []
+      if (contents.some(({ length }) => length === size))
+        this.neighborsOfEdits.push(...contents.filter(({ length }) => length !== size))
+    }
     this.user.write(file, Buffer.from(this.random.bytes(6).toHex()), position)
     if (torrents.length === 0) return
     this.trace.push('resume all')
