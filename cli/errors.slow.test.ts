@@ -21,7 +21,7 @@ const PROGRAMS: Readonly<Record<string, string>> = {
 const COLUMNS = 100
 
 type RunResult = {
-  readonly line: string
+  readonly commandLine: string
   readonly status: number
   readonly stdout: string
   readonly stderr: string
@@ -39,7 +39,7 @@ function run(line: string): Promise<RunResult> {
   return new Promise((resolve) => {
     const args = [join(ROOT, PROGRAMS[name]!), ...words]
     execFile(process.execPath, args, { encoding: 'utf8', env }, (error, stdout, stderr) =>
-      resolve({ line, status: Number(error?.code ?? 0), stdout, stderr }),
+      resolve({ commandLine: line, status: Number(error?.code ?? 0), stdout, stderr }),
     )
   })
 }
@@ -119,12 +119,14 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     ],
   ]
   const failures: string[] = []
-  for (const [i, { line, status, stdout, stderr }] of (await runAll(cases.map(([l]) => l))).entries()) {
+  for (const [i, { commandLine, status, stdout, stderr }] of (
+    await runAll(cases.map(([l]) => l))
+  ).entries()) {
     const [, code, pattern] = cases[i]!
-    const form = line.startsWith('kubectl') ? /^kubectl skep: \S/ : /^skep: \S/
+    const form = commandLine.startsWith('kubectl') ? /^kubectl skep: \S/ : /^skep: \S/
     const lines = stderr.trimEnd().split('\n')
     const passed = status === code && stdout === '' && lines.every((line) => form.test(line))
-    if (!passed || !pattern.test(stderr)) failures.push(`${line}: ${status} ${stdout}${stderr}`)
+    if (!passed || !pattern.test(stderr)) failures.push(`${commandLine}: ${status} ${stdout}${stderr}`)
   }
   assert.deepEqual(failures, [])
 })
@@ -142,9 +144,9 @@ test('help fits in 100 columns and is shown when there are no arguments', async 
     ],
   ]
   const wide: string[] = []
-  for (const { line, status, stdout, stderr } of await runAll(lines)) {
-    assert.deepEqual([status, stderr], [0, ''], line)
-    assert.match(stdout, /^Usage: /, line)
+  for (const { commandLine, status, stdout, stderr } of await runAll(lines)) {
+    assert.deepEqual([status, stderr], [0, ''], commandLine)
+    assert.match(stdout, /^Usage: /, commandLine)
     wide.push(...stdout.split('\n').filter((one) => one.length > COLUMNS))
   }
   assert.deepEqual(wide, [])

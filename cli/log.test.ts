@@ -19,8 +19,8 @@ test('JSON lines include the level, name, ISO time and fields', () => {
   const [line] = lines({}, (log) => log.warn({ freeBytes: 12 }, 'the disk is full'))
   const record = JSON.parse(line!)
   assert.deepEqual(
-    [record.level, record.name, record.msg, record.freeBytes],
-    ['warn', 'r0', 'the disk is full', 12],
+    { level: record.level, name: record.name, msg: record.msg, freeBytes: record.freeBytes },
+    { level: 'warn', name: 'r0', msg: 'the disk is full', freeBytes: 12 },
   )
   assert.ok(!Number.isNaN(Date.parse(record.time)))
 })

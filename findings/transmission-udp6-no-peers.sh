@@ -93,11 +93,12 @@ for name, url in urls.items():
         '"port-forwarding-enabled":false,"rpc-enabled":false,"encryption":0}')
     clients.append(subprocess.Popen([sys.argv[1], '-g', name, '-w', name, '-p', str(free(socket.SOCK_STREAM)), '-M', name + '.torrent'],
         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env={**os.environ, 'HOME': os.getcwd()}))
-# After the HTTP torrent has connected, the UDP torrent gets twice as long, and at least 20 seconds.
+# Wait up to 90 seconds until both clients have announced and the HTTP client has connected to the peer.
 end = time.time() + 90
 while time.time() < end and not (len(announced) == 2 and 'http' in connected):
     time.sleep(0.2)
 if len(announced) == 2 and 'http' in connected:
+    # Give the UDP client twice the time that the HTTP client needed to connect, and at least 20 seconds.
     patience = max(20, 2 * (connected['http'] - announced['http']))
     while time.time() < max(announced['udp'], connected['http']) + patience and 'udp' not in connected:
         time.sleep(0.2)

@@ -7,8 +7,8 @@
 # has already sent its own offer. Each client closes its second connection as a duplicate, and they disagree on which
 # connection that is.
 #
-# This script starts a client two seconds before a seeder, so that its offers arrive in that window. Seen on 2026-12-18
-# with Node.js 26.10 on Linux.
+# This script starts a client two seconds before a seeder, so that the client's WebRTC offers arrive between the
+# seeder's `completed` and `started` announces. Seen on 2026-12-18 with Node.js 26.10 on Linux.
 # Exit codes: 0 if the client has no data after 40 s, 1 if it has the file, 77 if the script cannot run.
 set -u
 folder=$(mktemp -d)

@@ -86,7 +86,7 @@ const varint = (s: Scan): number => {
 }
 
 /** Advances to the next field. Returns false at the end of the message. */
-const next = (s: Scan): boolean => {
+const nextField = (s: Scan): boolean => {
   if (s.at === s.end) return false
   const key = varint(s)
   const f = s.field
@@ -127,7 +127,7 @@ const readMessage = (bytes: Uint8Array): MessageInfo => {
   let entries = 0
   let entryBytes = 0
   let snapshot: Snapshot | null = null
-  for (const s = scan(bytes); next(s); ) {
+  for (const s = scan(bytes); nextField(s); ) {
     const { number, value } = s.field
     if (number === 7) {
       entries++
@@ -153,14 +153,14 @@ const readMessage = (bytes: Uint8Array): MessageInfo => {
 
 const dataLength = (s: Scan): number => {
   let length = 0
-  while (next(s)) if (s.field.number === 4) length = s.field.to - s.field.from
+  while (nextField(s)) if (s.field.number === 4) length = s.field.to - s.field.from
   return length
 }
 
 const readSnapshot = (s: Scan): Snapshot => {
   let data: Uint8Array = new Uint8Array()
   let meta: Omit<Snapshot, 'data'> = { index: 0, term: 0, confState: readConfState(scan(data)) }
-  while (next(s)) {
+  while (nextField(s)) {
     if (s.field.number === 1) data = s.bytes.subarray(s.field.from, s.field.to)
     else if (s.field.number === 2) meta = readSnapshotMetadata(inner(s))
   }
@@ -171,7 +171,7 @@ const readSnapshotMetadata = (s: Scan): Omit<Snapshot, 'data'> => {
   let confState = readConfState(scan(new Uint8Array()))
   let index = 0
   let term = 0
-  while (next(s)) {
+  while (nextField(s)) {
     if (s.field.number === 1) confState = readConfState(inner(s))
     else if (s.field.number === 2) index = s.field.value
     else if (s.field.number === 3) term = s.field.value
@@ -182,7 +182,7 @@ const readSnapshotMetadata = (s: Scan): Omit<Snapshot, 'data'> => {
 const readConfState = (s: Scan): ConfState => {
   const lists: number[][] = [[], [], [], []]
   let autoLeave = false
-  while (next(s)) {
+  while (nextField(s)) {
     const list = lists[s.field.number - 1]
     if (list !== undefined) list.push(s.field.value)
     else if (s.field.number === 5) autoLeave = s.field.value !== 0
@@ -216,7 +216,7 @@ const pushStep = (steps: ConfChangeStep[], type: number, id: number): void => {
 const readConfChangeV1 = (bytes: Uint8Array): ConfChange => {
   let [type, id] = [0, 0]
   let context: Uint8Array = new Uint8Array()
-  for (const s = scan(bytes); next(s); ) {
+  for (const s = scan(bytes); nextField(s); ) {
     if (s.field.number === 2) type = s.field.value
     else if (s.field.number === 3) id = s.field.value
     else if (s.field.number === 4) context = bytes.subarray(s.field.from, s.field.to)
@@ -230,12 +230,12 @@ const readConfChangeV2 = (bytes: Uint8Array): ConfChange => {
   const steps: ConfChangeStep[] = []
   let transition = 0
   let context: Uint8Array = new Uint8Array()
-  for (const s = scan(bytes); next(s); ) {
+  for (const s = scan(bytes); nextField(s); ) {
     if (s.field.number === 1) transition = s.field.value
     else if (s.field.number === 3) context = bytes.subarray(s.field.from, s.field.to)
     else if (s.field.number === 2) {
       let [type, id] = [0, 0]
-      for (const one = inner(s); next(one); ) {
+      for (const one = inner(s); nextField(one); ) {
         if (one.field.number === 1) type = one.field.value
         else if (one.field.number === 2) id = one.field.value
       }

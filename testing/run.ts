@@ -104,7 +104,8 @@ const files = (positionals.length > 0 ? positionals : [ROOT]).flatMap((argument)
 })
 const shared = files.filter((path) => !positionals.includes(path) && canShareProcess(path))
 await Promise.all([
-  // One child process, which loads the other files as its own test run.
+  // Runs all `shared` files in one child process. The child is started for the first file, and receives the
+  // other files as arguments.
   runFiles(shared.slice(0, 1), { execArgv: ['--test', '--test-isolation=none'], argv: shared.slice(1) }),
   runFiles(
     files.filter((path) => !shared.includes(path)),

@@ -7,7 +7,7 @@ import type { Hash } from '../../wire/bittorrent/contents.ts'
 import { NODE_BYTES } from '../../wire/bittorrent/merkle.ts'
 import { type Metainfo, readMetainfo } from '../../wire/bittorrent/metainfo.ts'
 import { filesAt } from '../storage/fs/file-state.ts'
-import { Handles } from '../storage/fs/handles.ts'
+import { FileHandleCache } from '../storage/fs/handles.ts'
 import { Layout } from '../storage/fs/layout.ts'
 import { FileGuard } from '../storage/guard/guard.ts'
 import { Ledger } from '../storage/guard/ledger.ts'
@@ -152,7 +152,7 @@ async function hashAll(
   const roots = version === 'v1' ? null : new Uint8Array(piecesCount * NODE_BYTES)
   const dataFiles = [...files.keys()].filter((file) => !files[file]!.padding)
   const names = new Map(dataFiles.map((file, i) => [file, sourcePaths[i]!]))
-  const handles = new Handles(MAX_OPEN_FILES)
+  const handles = new FileHandleCache(MAX_OPEN_FILES)
   const ledger = new Ledger(layout.contents, null)
   ledger.files = files.map((_, file) => ({
     root: dirname(path),

@@ -180,7 +180,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   /** True if all wanted pieces are downloaded and their files have passed the read-back check. */
-  get onComplete(): boolean {
+  get isComplete(): boolean {
     return this.torrent.complete && this.store.checkProgress === null
   }
 
@@ -191,7 +191,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
 
   /** Called after a read-back check and after the last piece. Reports completion once both are done. */
   onReadBackDone(): void {
-    if (this.onComplete) this.events.onComplete()
+    if (this.isComplete) this.events.onComplete()
   }
 
   // Callbacks for peer connections.

@@ -511,7 +511,7 @@ export class TorrentHandle {
     if (this.shouldRun) this.eventLog.add('started')
     this.applyLimits()
     applySavedSettings(this.run, this.record)
-    const found = this.run.onComplete && this.run.torrent.seeding && this.record.completedAt === null
+    const found = this.run.isComplete && this.run.torrent.seeding && this.record.completedAt === null
     if (this.shouldRun) this.startDiscovery(contents.private)
     if (this.shouldRun) addDhtNodes(this.context, contents)
     this.run.addCandidates('manual', peersOf(this.record.link))

@@ -116,7 +116,7 @@ cluster:
       # -- Annotations for the per-replica Services. $(ORDINAL) expands to the replica's ordinal, for host names and addresses.
       annotations: {}
   tls:
-    # -- TLS for clients: off, optional (plaintext is also accepted) or required. Defaults to optional if a certificate is provided, otherwise off. Without a certificate, the operator issues one.
+    # -- TLS for clients: off, optional (plaintext is also accepted) or required. Defaults to optional if a certificate is provided, otherwise off. If you enable TLS without providing a certificate, the operator issues one.
     mode: null
     # -- Secret of type kubernetes.io/tls with the client-facing certificate. See certManager to have one issued.
     secretName: null

@@ -9,9 +9,15 @@ type Renames = Readonly<Record<string, string>>
 
 export type Aliases = {
   readonly commands?: Renames
-  /** Flag names without hyphens. In an option table, they also cover variables and configuration keys. */
+  /**
+   * Renamed flags, without the leading `--`. If the program also reads the option from an environment
+   * variable or a configuration file, the old name works there too.
+   */
   readonly options?: Renames
-  /** Renamed values, by the current name of their option. Applies to option tables only. */
+  /**
+   * Renamed values, by the current name of their option. Applies only to programs that declare their options
+   * in a table (options.ts).
+   */
   readonly values?: Readonly<Record<string, Renames>>
   /** Removed options that took a value, each with a short explanation. They are accepted and ignored. */
   readonly removed?: Readonly<Record<string, string>>

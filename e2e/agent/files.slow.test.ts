@@ -77,7 +77,7 @@ test('a new hard link does not cause a recheck at the next start', LINUX, async 
   assert.ok((await readAtStart()) < withCheck - torrent.data.length / 2, 'rechecked after a link was added')
 })
 
-test('ownership passes to a new torrent that is still checking', async (t) => {
+test('the ownership ledger passes files to a new torrent that is still checking', async (t) => {
   const large = { 'album/large': Buffer.alloc(64 << 20, 1) }
   const [f, first] = [await Fixture.start(t, large), film()]
   // Hashing the large file outlasts the removal of the first torrent.
@@ -139,7 +139,7 @@ test('a second mount of the data directory is not written', async (t) => {
   })
 })
 
-test('ownership survives a remount with another device number', async (t) => {
+test('the agent still recognizes the files that it created after a remount changes the device number', async (t) => {
   const [f, torrent] = [await Fixture.create(t), album()]
   const [image, spare] = [join(f.baseDir, 'image'), join(f.baseDir, 'spare')]
   for (const path of [image, spare])

@@ -25,7 +25,8 @@ const SPARE = 2
 const SOURCES = 4
 /** Maximum number of rounds per cluster. A new cluster is bootstrapped after that. */
 const ROUNDS_PER_CLUSTER = 12
-const MAX_CLUSTER_MS = 4 * 60_000
+/** In a timed run, a new cluster is also bootstrapped after this time. */
+const MAX_CLUSTER_LIFETIME_MS = 4 * 60_000
 
 const FAULTS = Object.keys(FAULT_KINDS)
 
@@ -96,7 +97,7 @@ await runSuite<Options>(command, {
         hosts: hosts.slice(0, replicas + SPARE),
         onLoopback: !suite.isolated,
         rounds: options.rounds ?? ROUNDS_PER_CLUSTER,
-        untilMs: timed ? performance.now() + Math.min(MAX_CLUSTER_MS, budgetMs) : Infinity,
+        untilMs: timed ? performance.now() + Math.min(MAX_CLUSTER_LIFETIME_MS, budgetMs) : Infinity,
         rate: options.rate,
         only: options.only,
         keepaliveMs: options.keepalive,

@@ -135,7 +135,7 @@ function pickOpenTorrent(recorder: JoinRecorder, random: Random): number | undef
   const from = random.below(recorder.torrents)
   for (let i = 0; i < recorder.torrents; i++) {
     const torrent = (from + i) % recorder.torrents
-    if (!recorder.isFull(torrent)) return torrent
+    if (!recorder.hasReachedMaxSwarmSize(torrent)) return torrent
   }
   return undefined
 }

@@ -24,7 +24,8 @@ export type JobRequest = {
 
 export class Job {
   readonly request: JobRequest
-  readonly at: number
+  /** Time at which the job's first request is due, in milliseconds. */
+  readonly startMs: number
   /** Number of requests started so far. `waiting` counts those that are still in flight. */
   next = 0
   waiting = 0
@@ -44,11 +45,11 @@ export class Job {
   readonly latencies: Float32Array
   readonly done: (job: Job) => void
 
-  constructor(ask: JobRequest, at: number, done: (job: Job) => void) {
-    this.request = ask
-    this.at = at
+  constructor(request: JobRequest, startMs: number, done: (job: Job) => void) {
+    this.request = request
+    this.startMs = startMs
     this.done = done
-    this.latencies = ask.want === record.WANT_NONE ? NONE : new Float32Array(ask.n)
+    this.latencies = request.want === record.WANT_NONE ? NONE : new Float32Array(request.n)
   }
 
   get scrapes(): boolean {
@@ -62,7 +63,7 @@ export class Job {
   /** Returns the time at which the next request is due. */
   due(): number {
     const { spreadMs, n } = this.request
-    return spreadMs === 0 ? this.at : this.at + (this.next * spreadMs) / n
+    return spreadMs === 0 ? this.startMs : this.startMs + (this.next * spreadMs) / n
   }
 
   recordLatency(milliseconds: number): void {

@@ -3,7 +3,7 @@
 
 import { signal } from '@preact/signals'
 import { fragmentOf } from '../model/route.ts'
-import { SHARED_CACHE } from '../worker/shared.ts'
+import { SHARE_TARGET_CACHE } from '../worker/shared.ts'
 import { pairFromFragment } from './store.ts'
 
 type Launch = { readonly targetURL?: string; readonly files: readonly { getFile(): Promise<File> }[] }
@@ -53,7 +53,7 @@ export function openAddScreen(text: string, files: readonly File[]): void {
 }
 
 async function sharedFiles(): Promise<{ text: string; files: File[] }> {
-  const cache = await caches.open(SHARED_CACHE)
+  const cache = await caches.open(SHARE_TARGET_CACHE)
   const found = { text: '', files: [] as File[] }
   for (const request of await cache.keys()) {
     const response = await cache.match(request)

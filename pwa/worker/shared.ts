@@ -4,7 +4,7 @@
  * Name of the cache in which the service worker stores content shared by other apps. An entry with an
  * `x-name` header is a file, and the other is text.
  */
-export const SHARED_CACHE = 'shared'
+export const SHARE_TARGET_CACHE = 'shared'
 /** Message that tells a waiting service worker to activate. */
 export const SKIP_WAITING = 'take over'
 /** Message sent when a notification is clicked, with the URL fragment to open. */

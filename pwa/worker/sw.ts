@@ -4,7 +4,7 @@
 import { cleanupOutdatedCaches, createHandlerBoundToURL, precacheAndRoute } from 'workbox-precaching'
 import { NavigationRoute, registerRoute } from 'workbox-routing'
 import { handlePushEvents } from './notifications.ts'
-import { SHARED_CACHE, SKIP_WAITING } from './shared.ts'
+import { SHARE_TARGET_CACHE, SKIP_WAITING } from './shared.ts'
 
 declare const self: ServiceWorkerGlobalScope & {
   readonly __WB_MANIFEST: { url: string; revision: string | null }[]
@@ -31,7 +31,7 @@ self.addEventListener('message', ({ data }) => {
 /** Web Share Target handler: stores the shared content in a cache and redirects to the app. */
 async function shared(request: Request): Promise<Response> {
   const form = await request.formData()
-  const cache = await caches.open(SHARED_CACHE)
+  const cache = await caches.open(SHARE_TARGET_CACHE)
   const text = ['title', 'text', 'url'].map((name) => form.get(name)).filter(Boolean)
   if (text.length > 0) await cache.put('/shared/text', new Response(text.join('\n')))
   const files = form.getAll('torrents').filter((each) => each instanceof File)

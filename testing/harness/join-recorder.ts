@@ -59,7 +59,7 @@ export class JoinRecorder {
     return response
   }
 
-  isFull(torrent: number): boolean {
+  hasReachedMaxSwarmSize(torrent: number): boolean {
     return this.requested[torrent]!.size >= MAX_SWARM_SIZE
   }
 

@@ -14,7 +14,7 @@ const BUILD_MS = 60 * 60_000
 /** Timeout for pip, in case the index is unreachable. */
 const PIP_MS = 120_000
 
-const PACKAGES = {
+const WEBTORRENT_PACKAGE_JSON = {
   name: 'webtorrent-clients',
   private: true,
   dependencies: { 'bittorrent-tracker': '11.2.3', webtorrent: '3.0.21', 'playwright-core': '1.66.0' },
@@ -28,7 +28,7 @@ const PACKAGES = {
  * line.
  */
 export function webTorrentPackages(): Promise<string> {
-  const json = JSON.stringify(PACKAGES)
+  const json = JSON.stringify(WEBTORRENT_PACKAGE_JSON)
   return cached(`webtorrent-${keyOf([json])}`, async (folder) => {
     writeFileSync(join(folder, 'package.json'), json)
     const done = spawnSync('npm', ['install', '--no-fund', '--no-audit', '--no-package-lock'], {

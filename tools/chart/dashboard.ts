@@ -13,15 +13,15 @@ type Panel = {
 const SELECTOR = 'namespace=~"$namespace",skep_cluster=~"$cluster"'
 const rate = (metric: string, labels = ''): string =>
   `rate(${metric}{${SELECTOR}${labels === '' ? '' : `,${labels}`}}[$__rate_interval])`
-const line = (title: string, unit: string, description: string, ...queries: Query[]): Panel => ({
+const timeSeriesPanel = (title: string, unit: string, description: string, ...queries: Query[]): Panel => ({
   title,
   description,
   unit,
   kind: 'timeseries',
   queries,
 })
-const number = (title: string, unit: string, description: string, ...queries: Query[]): Panel => ({
-  ...line(title, unit, description, ...queries),
+const statPanel = (title: string, unit: string, description: string, ...queries: Query[]): Panel => ({
+  ...timeSeriesPanel(title, unit, description, ...queries),
   kind: 'stat',
 })
 
@@ -29,26 +29,31 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
   {
     title: 'Clients',
     panels: [
-      number('Serving replicas', 'none', 'Replicas that hold a lease and serve clients.', [
+      statPanel('Serving replicas', 'none', 'Replicas that hold a lease and serve clients.', [
         `sum by (skep_cluster) (skep_serving{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
-      number('Announce interval', 's', 'Interval currently sent to clients. It increases under load.', [
+      statPanel('Announce interval', 's', 'Interval currently sent to clients. It increases under load.', [
         `max by (skep_cluster) (skep_announce_interval_seconds{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
-      line(
+      timeSeriesPanel(
         'Announces',
         'reqps',
         'Announces per second, by protocol.',
         [`sum(${rate('skep_udp_events_total', 'event="announces"')})`, 'UDP'],
         [`sum(${rate('skep_http_events_total', 'event="announces"')})`, 'HTTP'],
       ),
-      line('Announces by replica', 'reqps', 'Shows how evenly the load balancer distributes announces.', [
-        `sum by (pod) (${rate('skep_udp_events_total', 'event="announces"')} + ${rate('skep_http_events_total', 'event="announces"')})`,
-        '{{pod}}',
-      ]),
-      line(
+      timeSeriesPanel(
+        'Announces by replica',
+        'reqps',
+        'Shows how evenly the load balancer distributes announces.',
+        [
+          `sum by (pod) (${rate('skep_udp_events_total', 'event="announces"')} + ${rate('skep_http_events_total', 'event="announces"')})`,
+          '{{pod}}',
+        ],
+      ),
+      timeSeriesPanel(
         'Failed requests',
         'reqps',
         'Errors, kernel drops and timed-out requests.',
@@ -61,7 +66,7 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
           'HTTP {{event}}',
         ],
       ),
-      line(
+      timeSeriesPanel(
         'Waiting',
         'none',
         'Announces waiting for a Raft commit, and requests waiting for a leader.',
@@ -73,19 +78,24 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
   {
     title: 'Swarm table',
     panels: [
-      line('Torrents', 'none', 'Number of torrents. Replicas differ only by replication lag.', [
+      timeSeriesPanel('Torrents', 'none', 'Number of torrents. Replicas differ only by replication lag.', [
         `max by (skep_cluster) (skep_torrents{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
-      line('Peers', 'none', 'Peers by address family. A dual-stack peer counts in both.', [
+      timeSeriesPanel('Peers', 'none', 'Peers by address family. A dual-stack peer counts in both.', [
         `max by (skep_cluster, family) (skep_peers{${SELECTOR}})`,
         '{{skep_cluster}} {{family}}',
       ]),
-      line('Table utilization', 'percentunit', 'At 100%, new peers get a response but are not stored.', [
-        `max by (skep_cluster) (skep_peers{${SELECTOR}} / skep_peers_capacity{${SELECTOR}})`,
-        '{{skep_cluster}}',
-      ]),
-      line('Peer events', 'ops', 'Joins, leaves, completions and expirations per second.', [
+      timeSeriesPanel(
+        'Table utilization',
+        'percentunit',
+        'At 100%, new peers get a response but are not stored.',
+        [
+          `max by (skep_cluster) (skep_peers{${SELECTOR}} / skep_peers_capacity{${SELECTOR}})`,
+          '{{skep_cluster}}',
+        ],
+      ),
+      timeSeriesPanel('Peer events', 'ops', 'Joins, leaves, completions and expirations per second.', [
         `max by (event) (${rate('skep_table_events_total', 'event=~"joins|leaves|completions|expired"')})`,
         '{{event}}',
       ]),
@@ -94,41 +104,48 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
   {
     title: 'Raft',
     panels: [
-      line('Leader', 'none', '1 for the current leader.', [
+      timeSeriesPanel('Leader', 'none', '1 for the current leader.', [
         `skep_role{${SELECTOR},role="leader"}`,
         '{{pod}}',
       ]),
-      line('Term', 'none', 'The term increases with each election.', [
+      timeSeriesPanel('Term', 'none', 'The term increases with each election.', [
         `max by (skep_cluster) (skep_raft_term{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
-      line('Apply lag', 'none', 'Log entries that are committed but not yet applied.', [
+      timeSeriesPanel('Apply lag', 'none', 'Log entries that are committed but not yet applied.', [
         `skep_raft_commit_index{${SELECTOR}} - skep_raft_applied_index{${SELECTOR}}`,
         '{{pod}}',
       ]),
-      line('Log sync latency', 's', 'Mean duration of a synced log write. Every new peer waits for one.', [
-        `${rate('skep_log_sync_seconds_total')} / ${rate('skep_log_syncs_total')}`,
-        '{{pod}}',
-      ]),
+      timeSeriesPanel(
+        'Log sync latency',
+        's',
+        'Mean duration of a synced log write. Every new peer waits for one.',
+        [`${rate('skep_log_sync_seconds_total')} / ${rate('skep_log_syncs_total')}`, '{{pod}}'],
+      ),
     ],
   },
   {
     title: 'Resources',
     panels: [
-      line('Memory', 'bytes', 'Resident memory of each replica.', [
+      timeSeriesPanel('Memory', 'bytes', 'Resident memory of each replica.', [
         // The multicast sidecar has the same metric, but no skep_info.
         `process_resident_memory_bytes{${SELECTOR}} and on (instance) skep_info{${SELECTOR}}`,
         '{{pod}}',
       ]),
-      line('Log size', 'bytes', 'Size of the log entries since the last snapshot.', [
+      timeSeriesPanel('Log size', 'bytes', 'Size of the log entries since the last snapshot.', [
         `skep_log_bytes{${SELECTOR}}`,
         '{{pod}}',
       ]),
-      line('Event loop delay', 's', 'Timer delay on the main thread. High values indicate CPU saturation.', [
-        `skep_event_loop_delay_seconds{${SELECTOR}}`,
-        '{{pod}} {{quantile}}',
+      timeSeriesPanel(
+        'Event loop delay',
+        's',
+        'Timer delay on the main thread. High values indicate CPU saturation.',
+        [`skep_event_loop_delay_seconds{${SELECTOR}}`, '{{pod}} {{quantile}}'],
+      ),
+      timeSeriesPanel('Uptime', 's', 'Resets to zero on restart.', [
+        `skep_uptime_seconds{${SELECTOR}}`,
+        '{{pod}}',
       ]),
-      line('Uptime', 's', 'Resets to zero on restart.', [`skep_uptime_seconds{${SELECTOR}}`, '{{pod}}']),
     ],
   },
 ]

@@ -142,7 +142,9 @@ export function noiseInitiate(
   }
 }
 
-export type ResponderHandshake = {
+/** The result of a completed handshake on the responder's side. */
+export type ResponderHandshakeResult = {
+  /** The second handshake message, to be sent to the initiator. */
   readonly message: Uint8Array
   readonly ciphers: Ciphers
   /**
@@ -158,7 +160,7 @@ export function noiseRespond(
   initiatorMessage: Uint8Array,
   payload: Uint8Array = EMPTY,
   ephemeral: Uint8Array = newSecret(),
-): ResponderHandshake | null {
+): ResponderHandshakeResult | null {
   if (initiatorMessage.length < HANDSHAKE_BYTES) return null
   const state = new SymmetricState(prologue, publicKeyOf(secret))
   const peerEphemeral = initiatorMessage.slice(0, KEY_BYTES)

@@ -15,7 +15,8 @@ type Entry = {
 /** Maximum number of files that one `reserve` call may hold open. */
 const MAX_GROUP_FILES = 16
 
-export class Handles {
+/** A least-recently-used cache of open files, which limits the number of file descriptors. */
+export class FileHandleCache {
   /** Maximum `count` for `reserve`. */
   readonly groupLimit: number
   private readonly limit: number

@@ -15,7 +15,7 @@ import {
   sameSizeAndTime,
   stateOf,
 } from '../fs/file-state.ts'
-import type { Handles } from '../fs/handles.ts'
+import type { FileHandleCache } from '../fs/handles.ts'
 import { FileChangedError } from './errors.ts'
 import { isWritable, type Ledger } from './ledger.ts'
 import { deletePartsFile, Paths } from './paths.ts'
@@ -34,7 +34,7 @@ const BURST_GAP_MS = 5
 export type GuardOptions = {
   readonly ledger: Ledger
   readonly registry: Registry
-  readonly handles: Handles
+  readonly handles: FileHandleCache
   /** `directoryId` of the ledger's root. */
   readonly rootId: string
   /** The state of each file as the torrent knows it, or null if the file does not exist. */
@@ -60,7 +60,7 @@ export class FileGuard {
   /** Called with the old and new path when a file continues under another name. */
   onConflict: (from: string, to: string) => void = () => {}
   private readonly registry: Registry
-  private readonly handles: Handles
+  private readonly handles: FileHandleCache
   private readonly rootId: string
   private readonly paths: Paths
   private readonly key = ++lastGuard

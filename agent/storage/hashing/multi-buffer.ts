@@ -34,7 +34,7 @@ export type Parts = readonly Uint8Array[]
  * Bindings for OpenSSL's `sha1_multi_block` and `sha256_multi_block`. Their arguments are the state, the
  * input descriptors, and the number of four-lane groups (1 or 2).
  */
-type Lanes = {
+type NativeBindings = {
   readonly width: (typeof WIDTHS)[number]
   addressOf(bytes: ArrayBufferView): number
   readonly functions: Readonly<Record<Algorithm, ReturnType<Native['func']>>>
@@ -43,23 +43,25 @@ type Lanes = {
 const MIN_ASYNC_BYTES = 128 * 1024
 const DESCRIPTOR_WORDS = 4
 
-let lanes: Lanes | null | undefined
+/** Loaded on first use. Null if the native functions are missing or fail the self-test. */
+let nativeBindings: NativeBindings | null | undefined
 
 /** Returns the optimal number of lanes, or 1 if the native functions are missing or fail a self-test. */
 export function lanesCount(): number {
-  if (lanes === undefined) {
-    lanes = openLanes()
+  if (nativeBindings === undefined) {
+    nativeBindings = loadNativeBindings()
     const known = Array.from({ length: MAX_LANES }, (_, i) => [Buffer.alloc(3 * BLOCK_BYTES + 5, i)])
     const passesSelfTest = (name: Algorithm): boolean =>
       hashMultiBuffer(name, known).every(
         (digest, i) => Buffer.compare(digest, hash(name, known[i]![0]!, 'buffer')) === 0,
       )
-    if (lanes !== null && !(passesSelfTest('sha1') && passesSelfTest('sha256'))) lanes = null
+    if (nativeBindings !== null && !(passesSelfTest('sha1') && passesSelfTest('sha256')))
+      nativeBindings = null
   }
-  return lanes?.width.widest ?? 1
+  return nativeBindings?.width.widest ?? 1
 }
 
-function openLanes(): Lanes | null {
+function loadNativeBindings(): NativeBindings | null {
   const { arch, platform, versions } = process
   if (platform !== 'linux' || arch !== 'x64' || !/^3\./.test(versions.openssl)) return null
   try {
@@ -76,7 +78,7 @@ function openLanes(): Lanes | null {
 
 /** Hashes up to eight inputs of equal length with the fastest available method. */
 export function hashMany(name: Algorithm, runs: readonly Parts[]): Uint8Array[] {
-  if (lanesCount() > 1 && runs.length >= lanes!.width.min) return hashMultiBuffer(name, runs)
+  if (lanesCount() > 1 && runs.length >= nativeBindings!.width.min) return hashMultiBuffer(name, runs)
   return runs.map((parts) => parts.reduce((digest, part) => digest.update(part), createHash(name)).digest())
 }
 
@@ -85,7 +87,7 @@ export function hashMany(name: Algorithm, runs: readonly Parts[]): Uint8Array[] 
  * promise resolves.
  */
 export async function hashManyAsync(name: Algorithm, runs: readonly Parts[]): Promise<Uint8Array[]> {
-  if (lanesCount() === 1 || runs.length < lanes!.width.min) return hashMany(name, runs)
+  if (lanesCount() === 1 || runs.length < nativeBindings!.width.min) return hashMany(name, runs)
   const hasher = (idle.pop() ?? new MultiBufferHash()).begin(name, runs)
   for (let bytes = hasher.next(); bytes > 0; bytes = hasher.next())
     if (bytes < MIN_ASYNC_BYTES) hasher.run()
@@ -116,9 +118,9 @@ class MultiBufferHash {
   private readonly descriptors = new Uint32Array(allocateOffHeap())
   /** The final, padded blocks of each lane. */
   private readonly finalBlocks = new Uint8Array(allocateOffHeap())
-  private readonly stateAddress = lanes!.addressOf(this.state)
-  private readonly descriptorsAddress = lanes!.addressOf(this.descriptors)
-  private readonly finalBlocksAddress = lanes!.addressOf(this.finalBlocks)
+  private readonly stateAddress = nativeBindings!.addressOf(this.state)
+  private readonly descriptorsAddress = nativeBindings!.addressOf(this.descriptors)
+  private readonly finalBlocksAddress = nativeBindings!.addressOf(this.finalBlocks)
   private name: Algorithm = 'sha1'
   private readers: Reader[] = []
   private lengthBytes = 0
@@ -152,12 +154,12 @@ class MultiBufferHash {
   }
 
   run(): void {
-    lanes!.functions[this.name](this.stateAddress, this.descriptorsAddress, this.laneGroups)
+    nativeBindings!.functions[this.name](this.stateAddress, this.descriptorsAddress, this.laneGroups)
   }
 
   runAsync(): Promise<void> {
     return new Promise((done, failed) =>
-      lanes!.functions[this.name].async(
+      nativeBindings!.functions[this.name].async(
         this.stateAddress,
         this.descriptorsAddress,
         this.laneGroups,
@@ -234,7 +236,7 @@ class Reader {
     while (this.left === 0) {
       const part = this.parts[++this.part]!
       this.left = part.length
-      this.address = lanes!.addressOf(part)
+      this.address = nativeBindings!.addressOf(part)
     }
     return this.left
   }

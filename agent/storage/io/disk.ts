@@ -2,7 +2,7 @@
 // hashing threads. It also divides the memory among downloading torrents. Per-torrent state is in `Store`
 // (agent/storage/store.ts).
 
-import { Handles } from '../fs/handles.ts'
+import { FileHandleCache } from '../fs/handles.ts'
 import { CHUNK_BYTES, Memory } from '../fs/memory.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
 import type { Boundary } from '../guard/boundary.ts'
@@ -45,7 +45,7 @@ export type MemoryConsumer = {
 
 export class Disk {
   readonly slab: Memory
-  readonly handles: Handles
+  readonly handles: FileHandleCache
   readonly registry: Registry
   readonly hashPool = new HashPool()
   readonly hashBatcher = new HashBatcher()
@@ -62,7 +62,7 @@ export class Disk {
     this.recheckAll = recheckAll ?? false
     this.preallocate = preallocate ?? null
     this.slab = new Memory(memoryBytes ?? DEFAULT_MEMORY_BYTES, false)
-    this.handles = new Handles(maxOpenFiles ?? DEFAULT_MAX_OPEN_FILES)
+    this.handles = new FileHandleCache(maxOpenFiles ?? DEFAULT_MAX_OPEN_FILES)
     this.slab.onMemoryAvailable = () => {
       for (const consumer of this.consumers) consumer.onMemoryAvailable()
       this.onMemoryAvailable()

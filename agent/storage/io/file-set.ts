@@ -4,14 +4,14 @@
 
 import type { FileHandle } from 'node:fs/promises'
 import { failure } from '../fs/file-state.ts'
-import type { Handles } from '../fs/handles.ts'
+import type { FileHandleCache } from '../fs/handles.ts'
 import type { FileRange, Layout } from '../fs/layout.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
 import { FileChangedError } from '../guard/errors.ts'
 import type { FileGuard } from '../guard/guard.ts'
 import type { Part } from '../hashing/job.ts'
 
-export type FolderResources = { readonly handles: Handles; readonly preallocate: Preallocate | null }
+export type FolderResources = { readonly handles: FileHandleCache; readonly preallocate: Preallocate | null }
 
 export class Folder {
   readonly layout: Layout

@@ -108,7 +108,7 @@ const good = {
 }
 
 /** Returns a UDP tracker request prefixed with a PROXY protocol v2 or Simple Proxy Protocol header. */
-function proxied(random: Random): Uint8Array {
+function randomRequestWithProxyHeader(random: Random): Uint8Array {
   const out = new Uint8Array(200)
   const v4 = random.below(2) === 0
   const client = mappedAddress(v4 ? '192.0.2.1' : '2001:db8::1')!
@@ -126,7 +126,7 @@ function proxied(random: Random): Uint8Array {
 export const headerTarget = (): FuzzTarget => {
   const header = new ProxyHeader()
   return target('proxy headers', (random, keep) => {
-    const bytes = mutateBytes(random, proxied(random), MAX_DATAGRAM_BYTES)
+    const bytes = mutateBytes(random, randomRequestWithProxyHeader(random), MAX_DATAGRAM_BYTES)
     keep(bytes)
     const length = header.read(bytes, 0, bytes.length)
     if (length > bytes.length) throw new Error(`a header of ${length} bytes in ${bytes.length}`)

@@ -226,7 +226,7 @@ export async function measureEvent(
     note: await note(),
   }
   context.rows.push(row)
-  context.print(rowText(row))
+  context.print(formatEventTimings(row))
   await assertNothingLost(context)
   return row
 }
@@ -243,7 +243,7 @@ async function assertNothingLost(context: ScenarioContext): Promise<void> {
 
 const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`
 
-export const rowText = ({
+export const formatEventTimings = ({
   event: name,
   durationMs,
   longestGapMs,

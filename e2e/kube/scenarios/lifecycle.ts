@@ -3,10 +3,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
   CLUSTER,
+  formatEventTimings,
   measureEvent,
   NAMESPACE,
   RELEASE,
-  rowText,
   type Scenario,
   type ScenarioContext,
   setSpec,
@@ -89,7 +89,7 @@ export const create: Scenario = {
       note: `first response after ${(first / 1000).toFixed(1)} s, Ready with 3 replicas after ${(durationMs / 1000).toFixed(1)} s`,
     }
     context.rows.push(row)
-    context.print(rowText(row))
+    context.print(formatEventTimings(row))
     // Let the clients build up some swarms before the first fault.
     await sleep(3000)
     const report = await context.externalClients.check()

@@ -46,17 +46,17 @@ export function vethPairOf(owner: number, i: number): VethPair {
 }
 
 /**
- * Creates `count` veth pairs, runs `command` in the client namespace on the client core, and returns its exit
- * code.
+ * Creates `vethPairCount` veth pairs, runs `command` in the client namespace on the client core, and returns
+ * its exit code.
  */
-export function runInClientNamespace(count: number, command: readonly string[]): number {
+export function runInClientNamespace(vethPairCount: number, command: readonly string[]): number {
   const { client, server } = vethPairOf(process.pid, 0)
   try {
     for (const { namespace } of [client, server]) {
       run(`ip netns add ${namespace}`)
       run(`ip -n ${namespace} link set lo up`)
     }
-    for (let i = 0; i < count; i++) createVethPair(vethPairOf(process.pid, i))
+    for (let i = 0; i < vethPairCount; i++) createVethPair(vethPairOf(process.pid, i))
     const all = ['netns', 'exec', client.namespace, 'taskset', '-c', CLIENT_CORE, ...command]
     return spawnSync('ip', all, { stdio: 'inherit' }).status ?? 1
   } finally {

@@ -116,14 +116,14 @@ export function goals(results: Results): Goal[] {
       ),
     )
   }
-  if (results.joins !== undefined) list.push(...joinGoals(results.joins))
+  if (results.joins !== undefined) list.push(...peerJoinGoals(results.joins))
   if (Array.isArray(results.scaling))
     for (const { workers, speedup } of results.scaling)
       list.push(goalAtLeast(`${workers} workers: speed per core`, speedup / workers, MIN_SCALING, 'x'))
   return list
 }
 
-function joinGoals({ rows, disk }: NonNullable<Results['joins']>): Goal[] {
+function peerJoinGoals({ rows, disk }: NonNullable<Results['joins']>): Goal[] {
   const [saturated, fixed, half] = rows
   return [
     goalAtMost('first joins, saturated: CPU', saturated?.cpuUs ?? Number.NaN, MAX_JOIN_SATURATED_US, 'us'),

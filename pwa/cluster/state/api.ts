@@ -81,6 +81,7 @@ export type ListedSwarms = {
     readonly seeders: number
     readonly leechers: number
     readonly completed: number
+    /** Metadata that a publisher registered with the tracker. Absent if the torrent is unpublished. */
     readonly publication?: { readonly name: string; readonly sizeBytes: string }
   }[]
   /** Empty on the last page. */

@@ -65,14 +65,14 @@ const rowOf = (i: number): TorrentRow => ({
 
 /** A fake agent that sends deterministic data. */
 class Feed {
-  private number = 0
+  private lastSequenceNumber = 0
   private socket: WebSocket | null = null
 
   receive(socket: WebSocket, text: string): void {
     const { id, command } = JSON.parse(text) as { id: number; command: string }
     if (command === 'subscribe') {
       this.socket = socket
-      this.number = 1
+      this.lastSequenceNumber = 1
       this.send({
         kind: 'state',
         number: 1,
@@ -85,7 +85,7 @@ class Feed {
 
   /** Sends one patch. If `name` is given, it renames the newest torrent. */
   patch(name?: string): void {
-    const number = ++this.number
+    const number = ++this.lastSequenceNumber
     const torrents = Array.from({ length: CHANGED }, (_, i) => {
       const { infoHash } = rowOf((number * CHANGED + i * 97) % TORRENTS)
       const downBytesPerSecond = (number * 7919 + i * 104_729) % 5_000_000

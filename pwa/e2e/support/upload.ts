@@ -5,7 +5,10 @@ import { join } from 'node:path'
 import { expect, type Page } from '@playwright/test'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
-/** Uploads a .torrent file above the limit, which must be rejected by name, and then one of 4 MB. */
+/**
+ * Uploads a file above the size limit and expects an error that names the file. Then uploads a 4 MB .torrent
+ * file and expects it to be added.
+ */
 export async function uploadLargeTorrent(page: Page, folder: string): Promise<void> {
   const count = 200_000
   const info = {

@@ -13,7 +13,9 @@ const REDIAL_MS = 1000
 
 export type Peers = {
   readonly behavior: string
+  /** Path of the .torrent file. */
   readonly torrent: string
+  /** Path of the file with the torrent's content. If absent, the content is all zeros. */
   readonly file?: string | undefined
   /** Listen addresses, as ADDRESS:PORT. Each is a separate peer. */
   readonly listen: readonly string[]

@@ -3,27 +3,27 @@
 
 import type { AddressInfo, LookupFunction, Server } from 'node:net'
 import { Acceptor } from './accept.ts'
+import type { DialFailure, DialRoute, Security } from './auth/security.ts'
 import { addressText } from './dial.ts'
+import { FrameWriter } from './frame-writer.ts'
 import { WireClock } from './frames/echo.ts'
 import { clusterDigest, type Frame } from './frames/frame.ts'
 import type { Rejection } from './frames/frame-body.ts'
-import { PeerConnections } from './peer.ts'
-import { FrameWriter } from './frame-writer.ts'
-import { RejectionLog } from './rejections.ts'
-import type { DialFailure, DialRoute, Security } from './auth/security.ts'
 import type {
   Address,
   ClusterTransport,
   Fault,
+  LocalIdentity,
   Peer,
   PeerStatus,
   Receiver,
   RejectedConnectionRecord,
-  LocalIdentity,
   StreamOut,
 } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
 import { identityResponse, isIdentityQuery } from './identity.ts'
+import { PeerConnections } from './peer.ts'
+import { RejectionLog } from './rejections.ts'
 
 export type TcpOptions = {
   readonly self: LocalIdentity
@@ -213,8 +213,8 @@ export class TcpTransport implements ClusterTransport {
   }
 
   /** Returns true if this incarnation of the member is connected. */
-  isConnected(member: number, nonce: string): boolean {
-    return this.acceptor.isConnected(member, nonce)
+  isConnected(member: number, incarnationNonce: string): boolean {
+    return this.acceptor.isConnected(member, incarnationNonce)
   }
 
   status(): readonly PeerStatus[] {

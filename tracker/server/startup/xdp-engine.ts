@@ -18,8 +18,9 @@ export class XdpSetup {
   }
 
   /**
-   * Returns the attachment on the first call and null afterwards. Its sockets close with the workers, and
-   * reopening them would need the dropped capabilities.
+   * Returns the XDP attachment on the first call and null afterwards. It cannot be reused, because its
+   * sockets close when the workers stop. The process cannot reopen them: it drops the required Linux
+   * capabilities at startup.
    */
   takeAttachment(): XdpAttachment | null {
     const { attachment } = this

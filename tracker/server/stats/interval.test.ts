@@ -59,7 +59,7 @@ test('the interval stays within its limits and changes gradually', () => {
   )
 })
 
-test('changed limits take effect immediately', () => {
+test('a higher configured announce interval takes effect immediately', () => {
   const state = nextInterval(startInterval(limits), 0, 1, { ...limits, intervalSeconds: 2400 })
   assert.equal(state.seconds, 2400)
 })

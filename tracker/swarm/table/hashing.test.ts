@@ -4,10 +4,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { allowed, DENY } from './access.ts'
-import { Announcer } from '../queries/announce.ts'
-import { EntryApplier } from '../machine/apply.ts'
-import { IPV6, LEAVE, PUT, SEEDER } from './change.ts'
 import {
   accessEntry,
   BatchWriter,
@@ -16,12 +12,16 @@ import {
   clusterVersionEntry,
   type HashKey,
 } from '../entries/entry.ts'
+import { EntryApplier } from '../machine/apply.ts'
+import { anonymizeSnapshot, rehashSnapshot } from '../machine/backup-conversion.ts'
+import { Announcer } from '../queries/announce.ts'
+import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
+import { allowed, DENY } from './access.ts'
+import { IPV6, LEAVE, PUT, SEEDER } from './change.ts'
 import { formOf, sizeOf } from './family.ts'
 import { mixInto } from './hashing.ts'
 import { allocate, C_INDEX_LEVEL, C_INDEX_OLD, limitsFor, RECORD, T_LEECHERS, T_STATE } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
-import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { anonymizeSnapshot, rehashSnapshot } from '../machine/backup-conversion.ts'
 import { Store } from './store.ts'
 
 const SEED = 0x5eed
@@ -169,7 +169,7 @@ test('finds info_hashes of any pattern within a few probes', () => {
   }
 })
 
-test("spreads peers of any pattern evenly over a swarm's leaves", () => {
+test("spreads peers evenly over a swarm's hash buckets for any pattern of addresses and ports", () => {
   const hash = [9, 9, 9, 9, 9]
   const words = (function* () {
     for (let port = 1; port < 65536; port++)
@@ -307,7 +307,8 @@ test('a backup is independent of the hash key', async () => {
     for await (const chunk of rehashSnapshot(each(chunks), { level: 2, seed: 1, key: [4, 3, 2, 1] }))
       restorer.add(Uint8Array.from(chunk))
     restorer.finish()
-    for (const { hash } of peers) if (rng.chance(0.05)) assert.equal(again.response(hash), world.response(hash))
+    for (const { hash } of peers)
+      if (rng.chance(0.05)) assert.equal(again.response(hash), world.response(hash))
     assert.ok(!allowed(again.store, Int32Array.of(9, 9, 9, 9, 100), 0))
     assert.ok(allowed(again.store, Int32Array.of(9, 9, 9, 9, 500), 0))
     assert.deepEqual(again.store.counters(), world.store.counters())
