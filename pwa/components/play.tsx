@@ -1,6 +1,6 @@
 // Plays or saves a torrent's file. Audio and video stream while downloading, from a temporary URL, and the
 // agent prioritizes the pieces being played. Through the relay there is no URL, so the file is downloaded
-// over the control connection (fetched.ts).
+// over the control connection (download.ts).
 
 import type { Media } from '@skep/wire/agent/control.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'

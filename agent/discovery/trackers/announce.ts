@@ -1,7 +1,7 @@
 // Performs one announce to one tracker over UDP (BEP 15, 41) or HTTP (BEP 3, 7, 23). A request is sent for
 // each infohash (a hybrid torrent has two) and each address family of the tracker, since each returns
 // different peers. The first response decides the outcome, and peers from later ones are still delivered.
-// Tracker and peer addresses are subject to the SSRF policy in reach.ts.
+// Tracker and peer addresses are subject to the SSRF policy in address-policy.ts.
 
 import type { Agent } from 'node:http'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'

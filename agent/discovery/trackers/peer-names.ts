@@ -22,7 +22,8 @@ export class PeerNames {
 
   /**
    * Queues those of `peers` that have a host name, and returns their number. `onPeers` later gets the
-   * addresses that a tracker at `trackerAddress` may refer to (see reach.ts), unless `signal` has aborted.
+   * addresses that a tracker at `trackerAddress` may refer to (see address-policy.ts), unless `signal` has
+   * aborted.
    */
   resolve(
     peers: readonly Peer[],

@@ -1,6 +1,6 @@
 // The last check before a file counts as complete. The file must be synced, still have its name and the
 // torrent's length, and all of its pieces must have been hashed by this process. Pieces from an earlier run
-// are hashed now, in the background (docs/decisions/0018-read-back.md).
+// are hashed now, in the background (docs/decisions/0018-download-verification.md).
 
 import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'

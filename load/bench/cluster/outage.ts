@@ -169,7 +169,7 @@ export type OutageRow = {
   readonly keepaliveMs: number
   readonly kills: number
   /**
-   * For each kill, the longest gap between responses at any survivor, in milliseconds. `joinsSilentMs` counts
+   * For each kill, the longest gap between responses at any survivor, in milliseconds. `joinOutageMs` counts
    * only joins.
    */
   readonly outageMs: readonly number[]

@@ -5,7 +5,7 @@ import type { Outcome } from '@skep/testing/harness/cluster/client.ts'
 import { quantile } from '../../stats/statistics.ts'
 import { longestGap } from '../cluster/outage.ts'
 
-/** Statistics of the requests sent during one second. `mostMs` is the maximum latency. */
+/** Statistics of the requests sent during one second. `maxMs` is the maximum latency. */
 export type Second = {
   readonly second: number
   readonly answered: number

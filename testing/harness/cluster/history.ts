@@ -22,7 +22,7 @@ export type Peer = {
   /** Time at which replica `by` acknowledged the join, or Infinity if the peer is not known to be present. */
   sinceMs: number
   by: string
-  /** Time at which replica `goneBy` acknowledged `stopped`, or Infinity if the peer has not left. */
+  /** Time at which replica `leftAckedBy` acknowledged `stopped`, or Infinity if the peer has not left. */
   leftMs: number
   leftAckedBy: string
   /** True if the peer has sent an announce that was not rejected. */

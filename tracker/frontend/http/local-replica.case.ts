@@ -72,7 +72,7 @@ export class LocalReplica {
     this.ended = this.run()
   }
 
-  /** Mimics the replica thread's publish command (replica-thread/orders.ts). */
+  /** Mimics the replica thread's publish command (replica/thread/commands.ts). */
   readonly publish = async (record: Int32Array): Promise<'applied' | 'refused' | 'unknown' | 'early'> => {
     if (this.store.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
     if (this.outcome === REFUSED) return 'refused'

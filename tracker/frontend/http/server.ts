@@ -83,7 +83,7 @@ export type HttpOptions = PageSources & {
    * limiting.
    */
   readonly floodThreshold?: number
-  /** Buffer for top-talker statistics (budget/talkers.ts). If absent, none are recorded. */
+  /** Buffer for top-talker statistics (ratelimit/top-talkers.ts). If absent, none are recorded. */
   readonly talkers?: SharedArrayBuffer
   /** Addresses or CIDR blocks of proxies that are trusted to report client addresses. */
   readonly trustedProxies: readonly string[]

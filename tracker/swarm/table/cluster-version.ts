@@ -1,7 +1,7 @@
 // The cluster version (`level` in stored JSON) selects the rules by which the state machine applies the log.
 // It is replicated, never decreases, and is raised only once all members support the next one
-// (docs/decisions/0009-levels.md). Members that run different releases therefore build identical tables from
-// the same log.
+// (docs/decisions/0009-cluster-versions.md). Members that run different releases therefore build identical
+// tables from the same log.
 //
 //   1  release 0.1.0
 //   2  tables hash all key bytes with a cluster secret (hashing.ts); a client that keeps its address

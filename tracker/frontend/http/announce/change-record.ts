@@ -1,4 +1,4 @@
-// Converts an HTTP announce to a change record (swarm/change.ts).
+// Converts an HTTP announce to a change record (swarm/table/change.ts).
 
 import {
   DETAILS,
